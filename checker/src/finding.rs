@@ -277,7 +277,10 @@ impl Remedy {
                 let lines = [
                     format!("set one of these lines in `[{table}]`:"),
                     format!("  {definite}  # if that guess is always right"),
-                    format!("  {unknown}  # otherwise"),
+                    match unknown.strip_prefix("# ") {
+                        Some(advice) => format!("otherwise, {advice}"),
+                        None => format!("  {unknown}  # otherwise"),
+                    },
                 ];
                 lines.iter().map(|line| printable(line, LINE_CHARS_MAX)).collect()
             }

@@ -91,6 +91,6 @@ pub struct ResponseDeclarations {
     pub table: String,
     /// Declares the guessed meaning.
     pub definite: String,
-    /// Declares the outcome unknown.
+    /// Declares the outcome unknown, or is a comment that says what to do instead.
     pub unknown: String,
 }

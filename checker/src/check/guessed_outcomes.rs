@@ -11,6 +11,7 @@ use crate::finding::RuleFinding;
 use crate::finding::{Remedy, Rule};
 use crate::history::History;
 use crate::history::mark::HarnessEvent;
+use crate::history::operation::Outcome;
 use crate::history::responses::{ResponseForm, ResponseMeaning};
 use crate::note::{Excuse, Note};
 use crate::verdict::Verdict;
@@ -32,6 +33,19 @@ impl GuessedOutcomes {
         });
         let all = BTreeMap::from_iter(guesses);
         (!all.is_empty()).then_some(GuessedOutcomes(all))
+    }
+
+    /// Returns a note on the successful operations that counts of damage leave out, if there are any.
+    pub(crate) fn note_on_counts(&self, history: &History) -> Option<Note> {
+        let successes = history.operations.iter().filter(|it| it.outcome == Outcome::Ok);
+        let guessed = successes.filter_map(|it| self.0.get(&(it.process, it.invoked_ns)));
+        let ids = Vec::from_iter(guessed);
+        let forms = history.response_forms().into_values().filter(|it| ids.contains(&&it.id));
+        let commonest = forms.max_by_key(|it| it.count)?;
+        Some(Note::GuessesLeftOut {
+            n_operations: ids.len(),
+            example: printable(&commonest.example, RESPONSE_CHARS_MAX),
+        })
     }
 
     /// Returns `history` with unknown outcomes for all guesses, except those of the `trusted` forms.
@@ -91,6 +105,7 @@ impl Doubt for GuessedOutcomes {
 
 fn describe_guess(form: &ResponseForm) -> RuleFinding {
     let meaning = match form.meaning {
+        ResponseMeaning::Value => "the key has that value",
         ResponseMeaning::Absent => "the key has no value",
         ResponseMeaning::Mismatch => "the key had another value",
         ResponseMeaning::Failed => "the request never takes effect",

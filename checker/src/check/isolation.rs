@@ -7,7 +7,7 @@
 use super::linearizable::{CheckOptions, ModelCheckReport};
 use super::vacuity::RECORD_READS_REMEDY;
 use super::{CheckAssumptions, CheckResult, operations};
-use crate::finding::{Assumption, Remedy, FindingDetail, Rule, ViolationKind};
+use crate::finding::{Assumption, FindingDetail, Remedy, Rule, ViolationKind};
 use crate::finding::{RuleFinding, ViolationClass, vacuous_finding};
 use crate::history::History;
 use crate::history::edn::json::json_to_edn_text;

@@ -86,11 +86,12 @@ pub fn check_and_choose_interpretation<'a>(
         let check = |history: &History| checker.check_with_ties(history, &mut None);
         result = model_fit::downgrade_if_model_guess_is_doubtful(file, result, check);
     }
-    let result = account_for_input(file, result);
+    let mut result = account_for_input(file, result);
     // No counterexample or count may rest on a guess either.
     if result.verdict == Verdict::Invalid
         && let Some(guesses) = GuessedOutcomes::from_history(&chosen)
     {
+        result.notes.extend(guesses.note_on_counts(&chosen));
         chosen = Cow::Owned(guesses.withdraw(&chosen, &[]));
     }
     (result, chosen)

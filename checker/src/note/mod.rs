@@ -117,6 +117,13 @@ pub enum Note {
     StoppedAtViolation(String),
     /// The online checker stopped the run for a violation that rests on a guess.
     StoppedOnGuess,
+    /// The counts of a violation omit successful operations whose outcomes are guesses.
+    GuessesLeftOut {
+        /// Their number.
+        n_operations: usize,
+        /// The commonest of their responses.
+        example: String,
+    },
     /// The run had these kinds of fault, which the store does not claim to survive.
     UntoleratedFaults(Vec<String>),
     /// A heal made the run longer than planned.

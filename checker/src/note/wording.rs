@@ -29,6 +29,11 @@ impl fmt::Display for Note {
                     names.join(", ")
                 )
             }
+            Note::GuessesLeftOut { n_operations, example } => write!(
+                f,
+                "the counts leave out {n_operations} of the successful operations, because Squall \
+                 only guesses what responses such as `{example}` mean"
+            ),
             Note::Gap(gap) => write!(f, "{}; {}", gap.message, gap.remedy),
             Note::FaultsNotTested { kinds, reason } => {
                 write!(f, "faults not tested: {}: {reason}", kinds.join(", "))

@@ -16,21 +16,28 @@ use squall_checker::escape::printable;
 
 use crate::plan::options::init_template::InitTemplate;
 use crate::plan::options::usual::cluster_file_schema;
-use crate::stores::cluster_file::ClusterFile;
+use crate::stores::cluster_file::{ClusterFile, propose_grpc_table};
 use crate::stores::identity::DEFAULT_FILE;
 use crate::support::codec;
 use crate::support::command_line::{SquallCommand, shell_quote_path};
 use crate::support::console::stdout;
 use crate::support::exit::{self, usage};
 use crate::support::files;
+use crate::support::parse::path::{normalize, relative_path};
 
 const GATE_FILE: &str = "gate.toml";
+
+/// The start of a cluster file for a `.proto` file.
+const GRPC_NODES: &str = "# The store's gRPC port, and the command that starts one node.
+port = 50051
+run  = \"./mystore --listen $IP:50051 --peers $PEERS\"
+";
 
 /// Arguments of `squall init`.
 #[derive(Debug, clap::Args)]
 pub(super) struct InitArgs {
-    /// Template to start from (listed below), or a Compose file or container image to write a
-    /// cluster file for. A Compose file ends in `.yaml` or `.yml`, or in `.json` for the output of
+    /// Template to start from (listed below), or a `.proto` file, Compose file or container image to
+    /// write a cluster file for. A Compose file ends in `.yaml` or `.yml`, or in `.json` for the output of
     /// `docker compose config --format json`. An image is a name such as `mystore:dev`, or a file
     /// written by `docker save` [default: an example store with a deliberate bug, which `squall
     /// run` then finds]
@@ -45,15 +52,16 @@ pub(super) struct InitArgs {
     schema: bool,
 }
 
-/// The starting point for a new cluster file: a template, a container image or a Compose file.
+/// The starting point for a new cluster file: a template, or a file or image that describes the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum InitSource {
     Template(InitTemplate),
     Image(String),
     Compose(PathBuf),
+    Proto(PathBuf),
 }
 
-/// Parses a template name, an image name or the path of a Compose file.
+/// Parses a template name, an image name, or the path of a Compose or `.proto` file.
 #[derive(Clone)]
 struct InitSourceParser;
 
@@ -77,6 +85,7 @@ impl TypedValueParser for InitSourceParser {
                     "a running server needs no cluster file; use `squall run URL --live`\n",
                 ))
             }
+            (Err(_), Some(word)) if word.ends_with(".proto") => Ok(InitSource::Proto(word.into())),
             (Err(_), _) if compose::is_compose_file(word.as_ref()) => {
                 Ok(InitSource::Compose(word.into()))
             }
@@ -188,6 +197,7 @@ pub(super) fn run_init(args: &InitArgs) -> Result<u8> {
             return Ok(print_next_step(args, &name, &[]));
         }
         Some(InitSource::Compose(path)) => return init_from_compose(args, path),
+        Some(InitSource::Proto(path)) => return init_from_proto(args, path),
         Some(InitSource::Template(InitTemplate::Gate)) => return init_gate(args),
         Some(InitSource::Template(template)) => Some(*template),
         None => None,
@@ -235,6 +245,20 @@ fn init_from_compose(args: &InitArgs, path: &Path) -> Result<u8> {
         Some(error) => Err(error),
         None => Ok(print_next_step(args, DEFAULT_FILE, &converted.steps)),
     }
+}
+
+/// Prints the table `[grpc]`, and writes a cluster file with it unless there is one.
+fn init_from_proto(args: &InitArgs, path: &Path) -> Result<u8> {
+    let path = normalize(&std::path::absolute(path)?);
+    let shown = relative_path(&path, &normalize(&std::path::absolute(&args.out)?));
+    let table =
+        propose_grpc_table(&path, &shown.to_string_lossy()).map_err(|why| usage(why, ""))?;
+    stdout::print(&format!("{table}\n"));
+    if args.out.join(DEFAULT_FILE).exists() {
+        return Ok(print_next_step(args, DEFAULT_FILE, &["add this table to your cluster file"]));
+    }
+    write_files(args, &[(DEFAULT_FILE, &format!("{GRPC_NODES}\n{table}"))])?;
+    Ok(print_next_step(args, DEFAULT_FILE, &["check its requests, set its `port` and `run`"]))
 }
 
 /// Prints how to run the cluster file `name` after the `steps`, and returns the exit code.

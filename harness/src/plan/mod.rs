@@ -9,6 +9,7 @@ mod aimed;
 mod defaults;
 mod drivers;
 pub(crate) mod feeds;
+pub(crate) mod inferred_rules;
 mod injections;
 mod kinds;
 mod last_restart;

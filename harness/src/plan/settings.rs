@@ -54,7 +54,7 @@ impl RunPlan {
                 _ => {}
             }
         }
-        self.require_operations_tested_in(history);
+        self.adopt_findings_of(history);
         Ok(self)
     }
 

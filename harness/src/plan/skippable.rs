@@ -28,7 +28,7 @@ impl RunPlan {
     }
 
     /// Requires all operations but those that the run with this `history` skipped.
-    pub(crate) fn require_operations_tested_in(&mut self, history: &History) {
+    pub(super) fn require_operations_tested_in(&mut self, history: &History) {
         let Some(file) = self.system.file_mut() else { return };
         file.cluster.set_skippable_operations(|operation| {
             let suffix = skipped_operation_suffix(operation.name());

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
+use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{
@@ -290,6 +291,11 @@ pub trait ClientSetup: Sync {
         _members: &'a [Member],
     ) -> SystemFuture<'a, Option<String>> {
         Box::pin(async { None })
+    }
+
+    /// Prints and returns the response rules that the opening exchange has inferred, if they are new.
+    fn announce_inferred_rules(&self, _print_note: fn(&str)) -> Option<Value> {
+        None
     }
 
     /// Returns the requests that the opening exchange has just sent, the latest last.

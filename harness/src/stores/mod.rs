@@ -9,6 +9,7 @@ mod capabilities;
 pub(crate) mod client;
 pub(crate) mod cluster_file;
 pub(crate) mod etcd;
+pub(crate) mod grpc_status;
 mod http;
 pub(crate) mod identity;
 pub(crate) mod known;

@@ -27,6 +27,7 @@ mod exact;
 mod feeds;
 mod fuzz;
 mod fuzz_budget;
+mod grpc;
 mod habits;
 mod hosts;
 mod images;

@@ -36,32 +36,67 @@ fn add_proposed_lines(squall: &Squall, output: &CapturedOutput) {
     edit(squall, "store.toml", |text| text + &lines.join("\n"));
 }
 
+const LINES: &str = "[tcp]\nread = 'GET $KEY'\nwrite = 'SET $KEY $VALUE'\n";
+
 #[test]
-fn a_line_protocol_gets_a_verdict_at_the_second_run() {
-    let table = "[tcp]\nread = 'GET $KEY'\nwrite = 'SET $KEY $VALUE'\n\
-        cas = 'CAS $KEY $EXPECTED $VALUE'";
-    let Some(squall) = store("lines", table) else { return };
+fn a_line_protocol_gets_a_verdict_at_the_first_run() {
+    let table = format!("{LINES}cas = 'CAS $KEY $EXPECTED $VALUE'");
+    let Some(squall) = store("lines", &table) else { return };
     let squall = squall.with_default_output();
-    let first = run_subcommand(&squall, "run", CALM);
-    assert!(expect_exit_code(&first, 255).contains("response of n1: stored"), "{}", first.text());
-    add_proposed_lines(&squall, &first);
+    let file = fs::read(squall.dir().join("store.toml")).unwrap();
     let output = run_store(&squall, CALM, 0);
     assert!(
-        output.contains("ok = ['stored', 'swapped']")
+        output.matches("ok = ['stored', 'swapped']").count() == 1
             && output.contains(r"mismatch = [{ regex = '\Adiffers\s*\z' }]"),
         "{output}"
     );
-    assert!(read_result(&squall, "history.jsonl").contains(r#""from":"n2""#));
+    assert_eq!(fs::read(squall.dir().join("store.toml")).unwrap(), file);
+    assert!(read_result(&squall, "plan.json").contains("swapped"));
     assert!(read_result(&squall, "exchange.txt").contains("request to n3:    SET squall-"));
 }
 
 #[test]
-#[ignore = "slow: waits to tell a refusal from lag"]
-fn followers_that_refuse_with_200_stop_doctor_and_the_run_until_the_file_says_so() {
+#[ignore = "slow: runs a real cluster"]
+fn a_store_that_acknowledges_long_before_it_commits_is_left_to_the_checker() {
+    let Some(squall) = store("backlog 409", &HTTP.replace("value = '/value'", "")) else { return };
+    run_store(&squall, CALM, 1);
+}
+
+#[test]
+#[ignore = "slow: runs real clusters"]
+fn replays_and_later_runs_of_a_job_use_the_inferred_rules() {
+    let Some(squall) = store("lines", LINES) else { return };
+    let squall = squall.with_default_output();
+    let output = run_store(&squall, &format!("{CALM} --runs 2"), 0);
+    assert_eq!(output.matches("ok = ['stored']").count(), 1, "{output}");
+    fs::copy(squall.latest().join("history.jsonl"), squall.dir().join("bare.jsonl")).unwrap();
+    for input in ["latest", "bare.jsonl"] {
+        let output = squall.run(&["replay", input]).text().to_owned();
+        assert!(!output.contains("inferred from") && !output.contains("has changed"), "{output}");
+        assert!(read_result(&squall, "plan.json").contains("inferred_rules"), "{output}");
+    }
+}
+
+#[test]
+#[ignore = "slow: runs real clusters"]
+fn a_rule_in_the_file_that_does_not_fit_stops_the_run_with_the_lines_that_do() {
+    let Some(squall) = store("lines", &format!("{LINES}ok = ['OK']")) else { return };
+    let squall = squall.with_default_output();
+    let first = run_subcommand(&squall, "run", CALM);
+    assert!(expect_exit_code(&first, 255).contains("response of n1: stored"), "{}", first.text());
+    edit(&squall, "store.toml", |text| text.replace("ok = ['OK']", ""));
+    add_proposed_lines(&squall, &first);
+    run_store(&squall, CALM, 0);
+    assert!(read_result(&squall, "history.jsonl").contains(r#""from":"n2""#));
+}
+
+#[test]
+#[ignore = "slow: runs real clusters"]
+fn followers_that_refuse_with_200_stop_neither_doctor_nor_the_run() {
     let Some(squall) = store("", HTTP) else { return };
+    // A value cannot be read from every node, so that check stays open.
     let doctor = squall.run(&["doctor", "store.toml"]);
-    assert!(expect_exit_code(&doctor, 255).contains("looks like a refusal"), "{}", doctor.text());
-    add_proposed_lines(&squall, &doctor);
+    assert!(expect_exit_code(&doctor, 2).contains("found no problems"), "{}", doctor.text());
     run_store(&squall, CALM, 0);
 }
 

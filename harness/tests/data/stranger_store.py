@@ -2,9 +2,11 @@
 
 import json
 import os
+import queue
 import socketserver
 import sys
 import threading
+import time
 from http.server import BaseHTTPRequestHandler
 
 habits, leads, data = sys.argv[1:], os.environ["ID"] == "1", {}
@@ -13,9 +15,21 @@ is_stuck = "stuck" in habits and os.path.exists("started")
 open("started", "w").close()
 
 
+def commit_slowly():
+    while True:
+        time.sleep(0.5)
+        data.update([backlog.get()])
+
+
+backlog = queue.Queue()
+threading.Thread(target=commit_slowly, daemon=True).start()
+
+
 def write(key, value):
     print(f"applied {key}={value} for {os.environ.get('TOKEN')}")
-    if "stale" not in habits or key not in data:
+    if "backlog" in habits:
+        backlog.put((key, value))
+    elif "stale" not in habits or key not in data:
         data[key] = value
 
 

@@ -357,6 +357,8 @@ pub enum HarnessEvent {
         /// The `id` of the response's form.
         form: u64,
     },
+    /// The opening exchange inferred these response rules, by the names of their fields.
+    InferredRules(Value),
     /// A client found this out about the store.
     ClientNote(String),
     /// A client had no process in time for an operation.

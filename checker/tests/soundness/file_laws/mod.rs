@@ -81,7 +81,8 @@ fn output_of(result: &CheckResult) -> String {
 /// Returns the verdict of a user who pastes the `--fields` option that the first check prints.
 fn verdict_after_printed_option(text: &str) -> Verdict {
     let first = check(&TypedOptions::default().read(text).expect(text), "");
-    let Some(Remedy::MapFields(items, _)) = first.findings.first().and_then(|it| it.remedy.as_ref())
+    let Some(Remedy::MapFields(items, _)) =
+        first.findings.first().and_then(|it| it.remedy.as_ref())
     else {
         return first.verdict;
     };

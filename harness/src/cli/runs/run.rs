@@ -213,6 +213,7 @@ pub(in crate::cli) fn run_test(args: &RunArgs) -> Result<u8> {
     stdout::set_verbose(options.mode.verbose);
     let mut first = planner.plan(planner.first_seed()?)?;
     args.choose_required_operations(planner, &mut first);
+    first.adopt_rules_of_job();
     live::validate_live_flag(&first, args.live)?;
     no_sandbox::check_options(planner, &first)?;
     // The servers of a plan file may be someone else's choice.

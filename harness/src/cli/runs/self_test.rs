@@ -201,7 +201,7 @@ fn client_fingerprint(settings: &ClusterFileSettings) -> String {
     let file = codec::to_value(&settings.cluster);
     let programs: BTreeSet<&String> = settings.programs.values().collect();
     let mut fields = FIELDS.map(|name| &file[name]).to_vec();
-    fields.extend(["leads", "tcp", "command"].iter().flat_map(|name| file.get(name)));
+    fields.extend(["leads", "tcp", "command", "grpc"].iter().flat_map(|name| file.get(name)));
     for role in file["role"].as_object().into_iter().flat_map(|roles| roles.values()) {
         fields.extend(FIELDS.into_iter().chain(["leads", "clients"]).map(|name| &role[name]));
     }

@@ -287,7 +287,7 @@ pub(crate) fn write_replay_plan(run_dir: &RunDirectory, history: &History) {
         return;
     };
     let planned_system = plan.system.clone();
-    plan.require_operations_tested_in(history);
+    plan.adopt_findings_of(history);
     if plan.system != planned_system
         && let Err(error) = files::replace(&run_dir.plan(), plan.to_json())
     {

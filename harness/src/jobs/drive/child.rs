@@ -12,6 +12,7 @@ use anyhow::{Context, Result};
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use crate::host::supervise::spawn_unblocked;
+use crate::plan::inferred_rules::pass_rules_to_child;
 use crate::plan::options::plan::peer_trial::pass_results_to_child;
 use crate::results::saved_verdict::OUTPUT_FILE;
 use crate::support::server_url::credentials::pass_to_child;
@@ -70,6 +71,7 @@ impl ChildRunSpec {
             command.arg("--plan=-").stdin(Stdio::piped());
         }
         pass_results_to_child(&mut command);
+        pass_rules_to_child(&mut command);
         if let Some(programs) = &self.programs_dir {
             let others = std::env::var_os("PATH").unwrap_or_default();
             let all = std::iter::once(programs.clone()).chain(std::env::split_paths(&others));

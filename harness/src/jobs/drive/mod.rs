@@ -32,6 +32,7 @@ pub(crate) use self::rules::JobStop;
 use self::rules::{RunCounts, RunFate};
 pub(crate) use self::terms::{CutOff, JobKind, JobTerms, StopGrace};
 use crate::host::supervise::SignalReceiver;
+use crate::plan::inferred_rules::remember_rules_of;
 use crate::support::console::formatting::plural;
 use crate::support::console::stdout;
 
@@ -291,6 +292,11 @@ impl JobDriver {
             run.counts = !self.is_interrupted();
             return if run.counts { job.record(tag, run) } else { job.abandon(tag, run) };
         };
+        if let Some(lines) = run.dir.as_ref().and_then(remember_rules_of)
+            && !request.prints_own_output()
+        {
+            lines.iter().for_each(|line| stdout::print_note(line));
+        }
         let may_repeat = self.stop.is_none() && self.terms.allows_start();
         match rules::fate_of(&run, &request, may_repeat, had_company) {
             RunFate::DiskFull => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use squall_checker::verdict::Verdict;
 
-use super::ChildRunSpec;
+use super::{ChildOutput, ChildRunSpec};
 use crate::jobs::measure::RunMeasurements;
 use crate::results::RunDirectory;
 use crate::results::run_outcome::RunOutcome;
@@ -55,6 +55,10 @@ impl RunRequest {
     /// Marks a run that tests Squall instead of the store. Its result never stops the job.
     pub(crate) fn into_self_test(self) -> RunRequest {
         RunRequest { is_self_test: true, ..self }
+    }
+
+    pub(super) fn prints_own_output(&self) -> bool {
+        matches!(&self.work, ChildWork::Run(spec) if spec.output == ChildOutput::Inherited)
     }
 
     pub(super) fn is_live(&self) -> bool {

@@ -147,6 +147,12 @@ pub(crate) fn select_files(
         found.missing.iter().for_each(|name| selector.omit(name, "it does not exist", false));
         selector.add_references(found, FileRequester::ClusterFile);
     }
+    for path in cluster.proto_files(&settings.files) {
+        let name = normalize(&relative_path(&path, &normalize(&settings.files)));
+        if let Err(why) = selector.add_path(&name, FileRequester::ClusterFile) {
+            selector.omit(&name, &why, true);
+        }
+    }
     // A source that does not exist is an empty directory, here and in a replay.
     for path in settings.bind_sources().iter().filter(|path| path.exists() && !is_scratch(path)) {
         let name = normalize(&relative_path(path, &normalize(&settings.files)));

@@ -103,7 +103,7 @@ impl<'a> ReplayBuilder<'a> {
             Some(load) => self.add_script(&mut plan, load, &nodes, &mut clock),
             None => self.restore_workload(&mut plan, stored.as_ref()),
         }
-        plan.require_operations_tested_in(self.history);
+        plan.adopt_findings_of(self.history);
         if self.has_new_faults() {
             let n_recorded = nemesis.count() + self.timeline.injected().count() as u64;
             if n_recorded > 0 {

@@ -24,9 +24,10 @@ pub(in crate::report) fn client_limit_hints(history: &History, timeline: &Timeli
     let settings = history.header.as_ref().and_then(cluster_file_settings);
     let runs_commands = settings.is_some_and(|it| it.cluster.command.is_some());
     let (what, remedy) = match runs_commands {
-        true => {
-            ("a CPU", "`[tcp]`, `[http]` and client programs need no process for each operation")
-        }
+        true => (
+            "a CPU",
+            "`[http]`, `[grpc]`, `[tcp]` and client programs need no process for each operation",
+        ),
         false => (
             "a new process of the client program",
             "make the program start faster; a process is replaced if it misses a deadline, or \

@@ -184,6 +184,12 @@ impl<'a> FollowUpCommands<'a> {
         if errors.any(|it| matches!(it.rule, Rule::Driver | Rule::Finally | Rule::Check)) {
             return Some(("read the drivers' logs", format!("tail {dir}/drivers/*.log")));
         }
+        let has_failed_before_load = self.report.outcome().ending == RunEnding::HarnessFailed
+            && self.report.numbers.latency.is_empty();
+        if has_failed_before_load && has_content(&run_dir.exchange_transcript()) {
+            let what = "compare the requests with the store's API, and read the node logs";
+            return Some((what, format!("tail {dir}/exchange.txt {dir}/nodes/*/log.txt")));
+        }
         if nodes.any(|node| has_content(&node.path().join("log.txt"))) {
             return Some(("read the node logs", format!("tail {dir}/nodes/*/log.txt")));
         }

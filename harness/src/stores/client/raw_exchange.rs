@@ -10,6 +10,7 @@ use squall_workloads::{
     StoreRequest,
 };
 
+use crate::stores::grpc_status;
 use crate::support::secrets::hide;
 use crate::support::text_form::fixed_parts_of_response;
 
@@ -29,10 +30,11 @@ pub struct RawExchange {
     pub(crate) may_be_cut: bool,
 }
 
-/// The HTTP status, the exit code, or the completeness of a TCP response.
+/// The status of HTTP or gRPC, the exit code, or the completeness of a TCP response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ResponseStatus {
     Http(u16),
+    Grpc(u16),
     ExitCode(u16),
     /// A TCP response arrived with its end.
     Complete,
@@ -60,18 +62,28 @@ impl RawResponse {
         self.text.get(..self.body_bytes).unwrap_or(&self.text)
     }
 
-    /// Returns the HTTP status or the exit code.
+    /// Returns the status or the exit code.
     pub(crate) fn code(&self) -> Option<u16> {
         match self.status {
-            ResponseStatus::Http(code) | ResponseStatus::ExitCode(code) => Some(code),
+            ResponseStatus::Http(code)
+            | ResponseStatus::Grpc(code)
+            | ResponseStatus::ExitCode(code) => Some(code),
             ResponseStatus::Complete | ResponseStatus::Incomplete => None,
         }
     }
 
     /// Returns whether the transport reports no error.
     pub(crate) fn has_good_status(&self) -> bool {
-        use ResponseStatus::{Complete, ExitCode, Http};
-        matches!(self.status, Http(200..300) | ExitCode(0) | Complete)
+        use ResponseStatus::{Complete, ExitCode, Grpc, Http};
+        matches!(self.status, Http(200..300) | Grpc(grpc_status::OK) | ExitCode(0) | Complete)
+    }
+
+    /// Returns whether the status is that for something that does not exist.
+    pub(crate) fn is_not_found(&self) -> bool {
+        matches!(
+            self.status,
+            ResponseStatus::Http(404) | ResponseStatus::Grpc(grpc_status::NOT_FOUND)
+        )
     }
 
     /// Returns what this response has in common with others of its kind.
@@ -121,10 +133,10 @@ pub(crate) fn meaning_of(
 }
 
 /// Returns whether a violation can rest on this meaning of a response to the `kind` of request. A
-/// wrong value is wrong whatever the store meant, and a read that failed shows nothing.
+/// read that failed shows nothing.
 pub(crate) fn may_be_guess(kind: &str, meaning: ResponseMeaning) -> bool {
     match meaning {
-        ResponseMeaning::Value | ResponseMeaning::Unknown => false,
+        ResponseMeaning::Unknown => false,
         ResponseMeaning::Failed => kind != "read",
         _ => true,
     }
@@ -134,7 +146,9 @@ impl fmt::Display for RawResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = quote_line(self.text.trim());
         match self.status {
-            ResponseStatus::Http(status) => write!(f, "status {status}: {text}"),
+            ResponseStatus::Http(status) | ResponseStatus::Grpc(status) => {
+                write!(f, "status {status}: {text}")
+            }
             ResponseStatus::ExitCode(code) => write!(f, "exit code {code}: {text}"),
             ResponseStatus::Complete if text.is_empty() => write!(f, "(an empty line)"),
             ResponseStatus::Complete => write!(f, "{text}"),

@@ -71,8 +71,11 @@ use self::redirect_targets::RedirectTargets;
 use self::redirects::FollowerRefusals;
 pub(crate) use self::redirects::{BAD_REDIRECT, REDIRECT_LIMIT};
 pub(crate) use self::relative_paths::possible_scripts;
+pub(crate) use self::requests::InferredRules;
 use self::requests::RequestProtocol;
-pub(crate) use self::requests::{ERROR_IN_RESPONSE, RequestTransport, UNMATCHED_RESPONSE};
+pub(crate) use self::requests::{
+    ERROR_IN_RESPONSE, RequestTransport, UNMATCHED_RESPONSE, propose_grpc_table,
+};
 pub(crate) use self::service_checks::is_kernel_path;
 pub(crate) use self::service_mounts::MountLayout;
 pub(crate) use self::services::{ClusterService, natural_sort_key};
@@ -87,9 +90,10 @@ use super::{
 use crate::host::sandbox::launch::NodeCommandLine;
 use crate::host::sandbox::user::is_scratch;
 use crate::stores::client::StoreClient;
-use crate::stores::protocols::ProtocolSettings;
+use crate::stores::protocols::{ProtocolSettings, TlsSettings};
 use crate::stores::roles::NodeRole;
 use crate::stores::stop::NodeStopPolicy;
+use crate::support::codec;
 use crate::support::parse::path::normalize;
 
 /// Timeout for nodes to become ready; some databases copy their data first.
@@ -132,6 +136,8 @@ pub(super) struct ClusterFileAdapter {
     path: String,
     version: Option<String>,
     requests: Option<Arc<RequestProtocol>>,
+    /// Created with the first client, when the certificates of `tls = true` exist.
+    grpc_tls: OnceLock<Option<Arc<TlsSettings>>>,
     /// The settings of the built-in client; see [`ClusterFileAdapter::protocol_settings`].
     built_in: OnceLock<(Arc<ProtocolSettings>, Arc<ClusterFile>)>,
     prober: Arc<NodeProber>,
@@ -271,6 +277,7 @@ impl System for ClusterFileAdapter {
         let sources = self.settings.bind_sources().into_iter().filter(|path| !is_scratch(path));
         // A program such as `../target/debug/store`.
         let above = self.settings.node_files().into_iter().map(|path| normalize(&path));
+        let above = above.chain(self.settings.cluster.proto_files(&self.settings.files));
         let own = own.chain(above.filter(|path| !path.starts_with(&self.settings.files)));
         own.chain(path_dirs).chain(image).chain(sources).collect()
     }
@@ -606,6 +613,15 @@ impl ClientSetup for ClusterFileAdapter {
             }
             None
         })
+    }
+
+    fn announce_inferred_rules(&self, print_note: fn(&str)) -> Option<serde_json::Value> {
+        let rules = self.requests.as_ref()?.rules();
+        if rules.inferred.is_empty() || rules.inferred == self.settings.cluster.inferred_rules {
+            return None;
+        }
+        rules.inferred.announcement(rules.transport).iter().for_each(|line| print_note(line));
+        Some(codec::to_value(&rules.inferred))
     }
 
     fn recent_trials(&self) -> Vec<TrialRequest> {

@@ -138,7 +138,7 @@ impl ClusterFileSettings {
         // Nodes may run through `squall maelstrom`, and Squall itself may not be in `PATH`.
         let own = std::env::current_exe().ok().and_then(|own| Some(own.parent()?.to_owned()));
         let path = own.map_or(path.clone(), |own| format!("{path}:{}", own.display()));
-        let requests = RequestProtocol::from_cluster_file(&self.cluster);
+        let requests = RequestProtocol::from_cluster_file(&self.cluster, &self.files);
         let requests = requests.map_err(|error| anyhow!(error))?.map(Arc::new);
         let mut settings = self.clone();
         if let Some(program) = &program {
@@ -168,6 +168,7 @@ impl ClusterFileSettings {
             path,
             version,
             requests,
+            grpc_tls: OnceLock::new(),
             built_in: OnceLock::new(),
             prober: Arc::default(),
             leaders: LeaderTracker::default(),

@@ -74,9 +74,9 @@ impl ClusterFileSettings {
     pub fn read(path: &Path, text: &str, nodes: u32) -> Result<ClusterFileSettings, String> {
         let mut cluster = ClusterFile::from_toml(text)?;
         cluster.move_credentials_to_memory();
-        RequestProtocol::from_cluster_file(&cluster)?;
         let path = std::path::absolute(path).map_err(|error| error.to_string())?;
         let files = path.parent().unwrap_or(Path::new("/")).to_owned();
+        RequestProtocol::from_cluster_file(&cluster, &files)?;
         let name = system_name(&path);
         let find = |word: &str| find_program(word);
         let nodes = if cluster.describes_existing_cluster() {
@@ -142,7 +142,9 @@ impl ClusterFile {
         find: fn(&str) -> Option<PathBuf>,
     ) -> Vec<PathBuf> {
         let files = |(_, line): (String, &mut String)| referenced_files(line, dir, find);
-        self.clone().templates_mut().into_iter().flat_map(files).collect()
+        let mut all = Vec::from_iter(self.clone().templates_mut().into_iter().flat_map(files));
+        all.extend(self.proto_files(dir));
+        all
     }
 }
 

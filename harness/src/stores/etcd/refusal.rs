@@ -7,6 +7,7 @@ use serde::Deserialize;
 use squall_workloads::OperationError;
 
 use super::super::http::HttpResponse;
+use crate::stores::grpc_status;
 
 /// The body of a gateway error response: a gRPC status code and etcd's message.
 #[derive(Deserialize)]
@@ -118,30 +119,14 @@ impl GatewayError {
     }
 }
 
-/// Returns the name of a gRPC status code (grpc/grpc, `doc/statuscodes.md`). `UNKNOWN` becomes
+/// Returns the name of a gRPC status code as an error kind. `UNKNOWN` becomes
 /// `unknown-error`, so that it is not confused with an unknown outcome.
 fn grpc_code_name(code: u32) -> Cow<'static, str> {
-    const NAMES: [&str; 17] = [
-        "ok",
-        "cancelled",
-        "unknown-error",
-        "invalid-argument",
-        "deadline-exceeded",
-        "not-found",
-        "already-exists",
-        "permission-denied",
-        "resource-exhausted",
-        "failed-precondition",
-        "aborted",
-        "out-of-range",
-        "unimplemented",
-        "internal",
-        "unavailable",
-        "data-loss",
-        "unauthenticated",
-    ];
-    let name = usize::try_from(code).ok().and_then(|code| NAMES.get(code));
-    name.map_or_else(|| format!("grpc-{code}").into(), |name| (*name).into())
+    match grpc_status::NAMES.get(code as usize) {
+        Some(&"UNKNOWN") => "unknown-error".into(),
+        Some(name) => name.to_lowercase().replace('_', "-").into(),
+        None => format!("grpc-{code}").into(),
+    }
 }
 
 #[cfg(test)]

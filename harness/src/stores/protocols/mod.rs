@@ -36,6 +36,7 @@ pub(crate) use self::side_effects::{DroppedKeyCount, LiveTerms, SideEffect};
 pub(crate) use self::sql::RowStatements;
 pub(super) use self::sql::{SqlIsolation, row_table_name, table_names};
 pub(super) use self::tls::{CertificateCheck, TlsFiles, TlsSettings};
+pub(super) use self::transport::ByteStream;
 use crate::support::server_url::WireProtocol;
 use crate::support::server_url::credentials::ServerCredentials;
 
@@ -95,12 +96,18 @@ pub(super) struct SharedClientState {
     acknowledges_anything: AtomicBool,
     /// Whether a Redis server has answered `SET` with `OK`.
     answers_set_with_ok: AtomicBool,
+    /// Whether a Redis server returns an empty string for a missing key.
+    has_empty_for_missing: AtomicBool,
     has_unlogged_tables: AtomicBool,
     /// Whether the lone word before the `@` of a Redis URL turned out to be a user.
     logs_in_as_user: AtomicBool,
 }
 
 impl ProtocolSettings {
+    pub(super) fn take_empty_value_for_missing_key(&self) {
+        self.shared.has_empty_for_missing.store(true, Ordering::Relaxed);
+    }
+
     /// Returns the prefix of this run's Redis keys or S3 objects.
     fn key_prefix(&self) -> String {
         self.run_id.as_deref().map(key_prefix).unwrap_or_default()

@@ -42,6 +42,8 @@ pub(in crate::stores) struct TlsSettings {
     files: TlsFiles,
     connector: OnceLock<Result<TlsConnector, String>>,
     pub(super) check: CertificateCheck,
+    /// The protocols to offer by ALPN.
+    protocols: Vec<Vec<u8>>,
 }
 
 fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
@@ -56,7 +58,12 @@ fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String
 impl TlsSettings {
     /// The files are read at the first handshake.
     pub(in crate::stores) fn new(files: TlsFiles, check: CertificateCheck) -> TlsSettings {
-        TlsSettings { files, connector: OnceLock::new(), check }
+        TlsSettings { files, connector: OnceLock::new(), check, protocols: Vec::new() }
+    }
+
+    /// Makes the client ask for HTTP/2, as gRPC servers require.
+    pub(in crate::stores) fn for_http2(self) -> TlsSettings {
+        TlsSettings { protocols: vec![b"h2".into()], ..self }
     }
 
     fn load(&self) -> Result<TlsConnector, String> {
@@ -83,7 +90,7 @@ impl TlsSettings {
             let verifier = Arc::new(AnyServerName { algorithms, roots });
             builder.dangerous().with_custom_certificate_verifier(verifier)
         };
-        let config = match &files.identity {
+        let mut config = match &files.identity {
             None => builder.with_no_client_auth(),
             Some((certificate, path)) => {
                 let wrong = |why: String| format!("cannot use the key {}: {why}", path.display());
@@ -92,11 +99,12 @@ impl TlsSettings {
                 config.map_err(|error| wrong(error.to_string()))?
             }
         };
+        config.alpn_protocols.clone_from(&self.protocols);
         Ok(Arc::new(config).into())
     }
 
     /// Returns the encrypted stream, and the hash of the server's certificate.
-    pub(super) async fn handshake(
+    pub(in crate::stores) async fn handshake(
         &self,
         stream: Box<dyn ByteStream>,
         host: &str,

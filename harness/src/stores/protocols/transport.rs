@@ -48,7 +48,10 @@ impl Drop for ReplyMemory {
     }
 }
 
-pub(super) trait ByteStream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+pub(in crate::stores) trait ByteStream:
+    AsyncRead + AsyncWrite + Send + Sync + Unpin
+{
+}
 
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> ByteStream for T {}
 

@@ -25,8 +25,9 @@ pub(crate) use self::document::{SCHEMA, SourceDocument};
 pub(crate) use self::print::{to_json, to_pretty_json, to_value};
 
 /// The fields that Squall writes into a plan's copy of a cluster file. Users are not offered them.
-pub(crate) const INTERNAL_FIELDS: [&str; 6] = [
+pub(crate) const INTERNAL_FIELDS: [&str; 7] = [
     "chosen_settings",
+    "inferred_rules",
     "live_terms",
     "promises_source",
     "run_id",

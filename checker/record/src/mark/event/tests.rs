@@ -59,6 +59,7 @@ redirect {"operation":[1,20],"from":"n1","to":"n2"}
 redirected-read {"node":"n4","to":"n1"}
 response-form {"id":0,"request":"write","example":"OK","count":1,"meaning":"ok","basis":"guessed"}
 guess {"operation":[1,20],"form":0}
+inferred-rules {"value":"/v"}
 client-note "text"
 client-shortage {"process":1}
 client-crash {"process":1}

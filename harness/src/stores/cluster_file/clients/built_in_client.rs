@@ -130,7 +130,7 @@ impl ClusterFileAdapter {
         }))
     }
 
-    fn tls_settings(&self) -> Option<TlsSettings> {
+    pub(super) fn tls_settings(&self) -> Option<TlsSettings> {
         let table = &self.settings.cluster.connection;
         let issued = self.certificates.get().and_then(|it| Some(it.as_ref().ok()?.client_dir()));
         let path = |named: &Option<PathBuf>, default: &str| {

@@ -84,8 +84,11 @@ impl ClusterFile {
 
     pub(in crate::stores::cluster_file) fn validate_protocol(&self) -> Result<(), String> {
         let Some(protocol) = self.protocol() else {
+            if self.grpc.is_some() {
+                self.connection.validate_for_grpc()?;
+            }
             let fields = [
-                ("connection", !self.connection.is_empty()),
+                ("connection", !self.connection.is_empty() && self.grpc.is_none()),
                 ("feed_client", self.feed_client.is_some()),
             ];
             return match fields.iter().find(|(_, is_set)| *is_set) {

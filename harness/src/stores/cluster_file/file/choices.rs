@@ -17,6 +17,9 @@ impl ClusterFileSettings {
         self.resize_roles(&sizes)?;
         self.cluster.usual.flush_after_setup |= earlier.cluster.usual.flush_after_setup;
         self.cluster.keep_protocol_choices_of(&earlier.cluster);
+        if self.cluster.request_table() == earlier.cluster.request_table() {
+            self.cluster.inferred_rules.clone_from(&earlier.cluster.inferred_rules);
+        }
         let mut chosen = earlier.cluster.current_settings();
         chosen.retain(|name, _| {
             self.cluster.settings.values_of(name).is_ok() || self.cluster.is_client_setting(name)

@@ -93,6 +93,25 @@ impl ConnectionTable {
         ServerCredentials { password, access_key, session_token: None }
     }
 
+    fn validate_identity(&self) -> Result<(), String> {
+        if self.cert.is_some() != self.key.is_some() {
+            return Err("`connection.cert` and `connection.key` must be set together".into());
+        }
+        Ok(())
+    }
+
+    pub(in crate::stores::cluster_file) fn validate_for_grpc(&self) -> Result<(), String> {
+        let login = ConnectionTable { tls: None, ca: None, cert: None, key: None, ..self.clone() };
+        if !login.is_empty() {
+            return Err(
+                "with `[grpc]`, `connection` has only `tls`, `ca`, `cert` and `key`; put a \
+                        token into `grpc.metadata`"
+                    .into(),
+            );
+        }
+        self.validate_identity()
+    }
+
     pub(in crate::stores::cluster_file) fn validate(
         &self,
         protocol: WireProtocol,
@@ -115,9 +134,7 @@ impl ConnectionTable {
             let name = protocol.name();
             return Err(format!("`connection.{field}` does not apply to {name}; use {instead}"));
         }
-        if self.cert.is_some() != self.key.is_some() {
-            return Err("`connection.cert` and `connection.key` must be set together".into());
-        }
+        self.validate_identity()?;
         let lacks_name = match protocol {
             WireProtocol::S3 => is_live && self.bucket.is_none(),
             WireProtocol::Mysql => is_live && self.database.is_none(),

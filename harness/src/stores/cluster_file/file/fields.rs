@@ -23,7 +23,7 @@ use super::span::ClusterFileDuration;
 use super::upgrade_table::UpgradeTable;
 use crate::stores::cluster_file::custom_faults::CustomFault;
 use crate::stores::cluster_file::protocol::GuaranteeSource;
-use crate::stores::cluster_file::requests::RequestTable;
+use crate::stores::cluster_file::requests::{InferredRules, RequestTable};
 use crate::stores::known::KnownBug;
 use crate::stores::stop::ShutdownSignal;
 use crate::support::secrets::SecretValues;
@@ -136,6 +136,12 @@ pub struct ClusterFile {
     /// of `client` or `[http]`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) protocol: Option<WireProtocol>,
+    /// gRPC calls for reads and writes, each of which is a method and a message as JSON.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) grpc: Option<RequestTable>,
+    /// The response rules that a run has inferred. Squall writes this field into plans.
+    #[serde(default, skip_serializing_if = "InferredRules::is_empty")]
+    pub(crate) inferred_rules: InferredRules,
     /// Requests for reads and writes, each of which is a line of text over TCP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) tcp: Option<RequestTable>,

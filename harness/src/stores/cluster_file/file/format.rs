@@ -79,7 +79,7 @@ impl ClusterFile {
             ([], None) if self.driver().is_none() => {
                 return Err(
                     "the cluster file has neither `client` nor `[http]` nor `protocol`; add one of \
-                     them, `[tcp]` or `[command]` to specify how clients send requests, or add your \
+                     them, `[grpc]`, `[tcp]` or `[command]` to specify how clients send requests, or add your \
                      own workload as `[driver]`"
                         .into(),
                 );
@@ -251,21 +251,33 @@ impl CommandVariables {
         self.own.contains_key(name)
     }
 
-    /// Substitutes `$NAME` and `${NAME}` in `text`, leaving unknown names unchanged.
+    /// Substitutes `$NAME` and `${NAME}` in `text`, and the length in bytes for `${#NAME}`. Leaves
+    /// unknown names unchanged.
     pub(in crate::stores::cluster_file) fn expand(&self, text: &str) -> String {
+        self.expand_with(text, str::to_owned)
+    }
+
+    /// Like [`CommandVariables::expand`], and passes each value through `escape`.
+    pub(in crate::stores::cluster_file) fn expand_with(
+        &self,
+        text: &str,
+        escape: fn(&str) -> String,
+    ) -> String {
         let mut filled = String::with_capacity(text.len());
         let mut rest = text;
         while let Some(at) = rest.find('$') {
             filled.push_str(&rest[..at]);
             let after = &rest[at + 1..];
-            let inner = after.strip_prefix('{').unwrap_or(after);
+            let of_length = after.strip_prefix("{#");
+            let inner = of_length.or(after.strip_prefix('{')).unwrap_or(after);
             let is_name = |character: char| character.is_ascii_alphanumeric() || character == '_';
             let end = inner.find(|character| !is_name(character)).unwrap_or(inner.len());
             let (name, tail) = inner.split_at(end);
             let closed = if after.starts_with('{') { tail.strip_prefix('}') } else { Some(tail) };
             match (self.secrets.get(name).or(self.own.get(name)), closed) {
                 (Some(value), Some(tail)) => {
-                    filled.push_str(value);
+                    filled +=
+                        &if of_length.is_some() { value.len().to_string() } else { escape(value) };
                     rest = tail;
                 }
                 _ => {
@@ -460,7 +472,9 @@ mod tests {
             variables.expand("$NODE $ID $ID0 ${IP}:1 $N $FILES/x"),
             "n2 2 1 10.0.0.2:1 3 /db/x"
         );
-        for other in ["$HOME", "$", "${NODE", "$(date)", "$NODES", "cost: 5$"] {
+        assert_eq!(variables.expand("${#IP} ${#NODE}"), "8 2");
+        for other in ["${#HOME}", "$#NODE", "$HOME", "$", "${NODE", "$(date)", "$NODES", "cost: 5$"]
+        {
             assert_eq!(variables.expand(other), other);
         }
         assert_eq!(variables.environment("/bin")["ID"], "2");

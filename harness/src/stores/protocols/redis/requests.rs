@@ -42,13 +42,6 @@ fn unsupported(request: &dyn std::fmt::Display) -> ProtocolError {
     ProtocolError::rejected(UNSUPPORTED, format!("the Redis client cannot send `{request}`"))
 }
 
-fn observe_value(reply: &RedisReply) -> Result<ObservedValue, ProtocolError> {
-    match reply {
-        RedisReply::Null | RedisReply::Text(_) => Ok(ObservedValue::from_text(reply.text())),
-        _ => Err(unexpected(reply)),
-    }
-}
-
 fn observe_collection(reply: &RedisReply) -> Result<ObservedValue, ProtocolError> {
     match reply {
         RedisReply::Array(items) if items.iter().all(|item| item.text().is_some()) => {
@@ -67,6 +60,15 @@ fn acknowledged(reply: &RedisReply) -> Result<ObservedValue, ProtocolError> {
 }
 
 impl RedisSession {
+    fn observe_value(&self, reply: &RedisReply) -> Result<ObservedValue, ProtocolError> {
+        let is_empty_missing = self.settings.shared.has_empty_for_missing.load(Ordering::Relaxed);
+        match reply {
+            _ if is_empty_missing && reply.text() == Some("") => Ok(ObservedValue::Nothing),
+            RedisReply::Null | RedisReply::Text(_) => Ok(ObservedValue::from_text(reply.text())),
+            _ => Err(unexpected(reply)),
+        }
+    }
+
     /// Checks the reply to `SET`. Some servers answer it with a number, but then always.
     fn acknowledged_set(&self, reply: &RedisReply) -> Result<ObservedValue, ProtocolError> {
         let is_ok = reply.text() == Some("OK");
@@ -124,7 +126,8 @@ impl RedisSession {
             (ClientFunction::Increment, OperationArgument::Value(it)) => with_value("INCRBY", it),
             (ClientFunction::AddElement, OperationArgument::Value(it)) => with_value("SADD", it),
             (ClientFunction::Cas, OperationArgument::Pair(expected, new)) => {
-                let found = observe_value(&self.watch(&key, attempt).await?)?;
+                let watched = self.watch(&key, attempt).await?;
+                let found = self.observe_value(&watched)?;
                 if found != expected.map_or(ObservedValue::Nothing, ObservedValue::Number) {
                     return Err(ProtocolError::mismatch(Some(found)));
                 }
@@ -140,7 +143,7 @@ impl RedisSession {
         match (operation.f, &self.execute(vec![words], attempt, false).await?[0]) {
             (ClientFunction::ReadSet, reply) => observe_collection(reply),
             (ClientFunction::ReadCounter, RedisReply::Null) => Ok(ObservedValue::Number(0)),
-            (_, reply) => observe_value(reply),
+            (_, reply) => self.observe_value(reply),
         }
     }
 
@@ -183,7 +186,7 @@ impl RedisSession {
             false => self.write(commands, attempt).await?,
         };
         let observe = |(step, reply): (&ClientMicroOp, &RedisReply)| match step {
-            ClientMicroOp::Read { .. } => observe_value(reply),
+            ClientMicroOp::Read { .. } => self.observe_value(reply),
             ClientMicroOp::ReadList { .. } => observe_collection(reply),
             ClientMicroOp::Write { .. } => self.acknowledged_set(reply),
             _ => acknowledged(reply),
@@ -203,7 +206,7 @@ impl RedisSession {
             };
             let key = self.tagged_key("accounts", key);
             let reply = self.watch(&key, attempt).await?;
-            let balance = match observe_value(&reply)? {
+            let balance = match self.observe_value(&reply)? {
                 ObservedValue::Nothing => opening.saturating_add(*amount),
                 ObservedValue::Number(balance) => balance.saturating_add(*amount),
                 _ => return Err(unexpected(&reply)),
@@ -249,7 +252,7 @@ impl RedisSession {
             _ => return Err(unsupported(step)),
         };
         match (step, &self.write(commands, attempt).await?[0]) {
-            (ClientMicroOp::Dequeue { .. }, reply) => observe_value(reply),
+            (ClientMicroOp::Dequeue { .. }, reply) => self.observe_value(reply),
             (ClientMicroOp::Drain { .. }, reply) => observe_collection(reply),
             (ClientMicroOp::Acquire { .. }, RedisReply::Null) => {
                 Err(ProtocolError::rejected(CONFLICT, "another client holds the lock"))

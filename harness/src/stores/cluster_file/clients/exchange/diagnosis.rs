@@ -1,18 +1,17 @@
-//! Finds and explains what a [`NodeSurvey`] shows. An explanation proposes all lines at once, so
-//! that the second run works.
+//! Finds and explains what a [`NodeSurvey`] shows. An explanation proposes all lines at once.
 
 use squall_checker::history::mark::REFUSED;
 use squall_workloads::{ClientOutcome, ObservedValue, OperationError};
 
 use super::super::redirect_targets::RedirectTargets;
 use super::super::requests::wording::looks_like_error;
-use super::super::requests::{RequestTransport, ResponseRules};
+use super::super::requests::{InferredRules, RequestTransport, ResponseRules};
 use super::operations::{TRIAL_VALUE, TrialObject};
 use super::proposals::{ProposedLines, is_followers_response, mentions_timeout};
 use super::survey::{NodeResponses, NodeSurvey, TrialWrite};
 use super::{ExchangeAttempt, FAILED};
 use crate::stores::client::raw_exchange::{RawResponse, ResponseStatus, describe_value};
-use crate::stores::cluster_file::ClusterFile;
+use crate::stores::grpc_status::UNIMPLEMENTED;
 
 /// The note on a response that is safe, but makes the run weaker.
 pub(super) const UNMATCHED: &str = "no rule matches this response, so its outcome is unknown";
@@ -26,6 +25,14 @@ pub(super) enum SurveyProblem {
     NotUnderstood,
     /// A response counts as a success, but seems to be a refusal.
     HiddenRefusal,
+}
+
+/// The explanation of a [`SurveyProblem`].
+pub(super) struct SurveyDiagnosis {
+    /// Its summary, the requests that show it, and the remedy.
+    pub(super) message: String,
+    /// The rules in that remedy that an exchange can prove.
+    pub(super) rules: InferredRules,
 }
 
 impl ExchangeAttempt {
@@ -134,6 +141,22 @@ impl NodeSurvey {
         }
     }
 
+    fn names_working_node(&self, label: &str, word: &str, targets: &RedirectTargets) -> bool {
+        // A bare number may be a term.
+        if word.parse::<u32>().is_ok() && !label.to_lowercase().contains("leader") {
+            return false;
+        }
+        let Some(named) = targets.resolve_hint(word) else { return false };
+        self.effective.iter().any(|it| named.node == it.write.last_node)
+    }
+
+    /// Returns whether each success without an effect reports an error, or points to the leader.
+    pub(super) fn hidden_refusals_say_so(&self, targets: &RedirectTargets) -> bool {
+        let is_leader = |label: &str, word: &str| self.names_working_node(label, word, targets);
+        let mut refusals = responses(self.hidden_refusals()).into_iter();
+        refusals.all(|it| looks_like_error(it) || is_followers_response(it, &is_leader))
+    }
+
     /// Proposes `failed` for `refusals`, and `leader_hint` if one of them names a working node.
     fn propose_refusals(
         &self,
@@ -143,13 +166,7 @@ impl NodeSurvey {
     ) {
         let good = self.effective.iter().flat_map(|it| it.read.iter().chain([&it.write]));
         let good = responses(good.chain(self.absences()));
-        let is_leader = |label: &str, word: &str| {
-            // A bare number may be a term.
-            let named = targets.resolve_hint(word).filter(|_| {
-                word.parse::<u32>().is_err() || label.to_lowercase().contains("leader")
-            });
-            self.effective.iter().any(|it| named.iter().any(|node| node.node == it.write.last_node))
-        };
+        let is_leader = |label: &str, word: &str| self.names_working_node(label, word, targets);
         // An error such as "no quorum" can precede the effect, and is safe as an unknown outcome.
         let is_certain = |it: &&ExchangeAttempt| {
             it.error().is_none()
@@ -175,10 +192,10 @@ impl NodeSurvey {
     /// Returns notes on responses that make a run weaker, or that may not mean what they count as.
     pub(super) fn advise_on_responses(
         &self,
-        file: &ClusterFile,
+        rules: Option<&ResponseRules>,
         targets: &RedirectTargets,
     ) -> String {
-        let (mut failed, mut ok) = (ProposedLines::new(file), ProposedLines::new(file));
+        let (mut failed, mut ok) = (ProposedLines::new(rules), ProposedLines::new(rules));
         let unknown =
             self.rejected_writes().filter(|it| matches!(it.outcome, ClientOutcome::Unknown(_)));
         let unknown = Vec::from_iter(unknown);
@@ -192,21 +209,21 @@ impl NodeSurvey {
         failed.to_note(UNMATCHED, &unknown) + &ok.to_note(doubt, &delayed)
     }
 
-    /// Returns the message for `problem`: its summary, the requests that show it, and the remedy.
     pub(super) fn explain(
         &self,
         problem: SurveyProblem,
-        file: &ClusterFile,
+        rules: Option<&ResponseRules>,
         targets: &RedirectTargets,
-    ) -> String {
-        let mut lines = ProposedLines::new(file);
+    ) -> SurveyDiagnosis {
+        let mut lines = ProposedLines::new(rules);
         let latest =
             self.nodes.values().flat_map(|it| it.trial.read.iter().chain([&it.trial.write]));
         if latest.into_iter().any(ExchangeAttempt::is_incomplete) {
             lines.add_response_end();
         }
         let Some(effective) = self.working().or(self.effective.first()) else {
-            return self.explain_lack_of_service(file) + &lines.to_string();
+            let message = self.explain_lack_of_service(rules) + &lines.to_string();
+            return SurveyDiagnosis { message, rules: lines.rules };
         };
         let (mut quotes, value) = (Vec::new(), describe_value(&self.object.requests("").2));
         let hidden = self.hidden_refusals();
@@ -271,37 +288,53 @@ impl NodeSurvey {
                 write.last_node
             ),
         };
-        format!("{FAILED}: {summary}\n{}{lines}", quotes.join("\n"))
+        if let Some(current) = rules {
+            lines.add_inferred(&current.inferred);
+        }
+        let message = format!("{FAILED}: {summary}\n{}{lines}", quotes.join("\n"));
+        SurveyDiagnosis { message, rules: lines.rules }
     }
 
     /// Explains a survey in which no write was read back.
-    fn explain_lack_of_service(&self, file: &ClusterFile) -> String {
-        let value = describe_value(&self.object.requests("").2);
-        if let Some(TrialWrite { write, read: Some(read), .. }) =
-            self.unread.iter().find(|it| it.write.error().is_none())
-        {
-            let read = quote_expecting(read, &value);
+    fn explain_lack_of_service(&self, rules: Option<&ResponseRules>) -> String {
+        let transport = rules.map(|it| it.transport);
+        let unread = self.unread.iter().min_by_key(|it| it.write.error().is_some());
+        if let Some(TrialWrite { write, read: Some(read), .. }) = unread {
+            let hint = match transport {
+                Some(RequestTransport::Tcp) if write.error().is_some() => {
+                    "\nif a response has several lines or follows a greeting, `response_end` must \
+                     match its end"
+                }
+                Some(RequestTransport::Grpc) => advise_on_calls(&[read]),
+                _ => "",
+            };
+            let read = quote_expecting(read, &describe_value(&self.object.requests("").2));
             return format!(
-                "{FAILED}: no node returned a value that was written\n{}\n{read}",
+                "{FAILED}: no node returned a value that was written\n{}\n{read}{hint}",
                 write.quote()
             );
         }
-        let writes = self.nodes.values().map(|it| &it.trial.write);
-        let lacks_type = |it: &ExchangeAttempt| {
-            it.request.contains(r"\n\n{")
-                && !it.request.to_lowercase().contains("content-type")
-                && it.response.iter().any(|it| matches!(it.code(), Some(400 | 415 | 422)))
-        };
-        let hint = match file.request_transport() {
-            Some(RequestTransport::Http) if writes.clone().any(lacks_type) => {
-                "\nthe request has a JSON body, but no header `Content-Type: application/json`"
-            }
-            Some(RequestTransport::Tcp) if !self.unread.is_empty() => {
-                "\nif a response has several lines or follows a greeting, `response_end` must \
-                 match its end"
-            }
+        let writes = Vec::from_iter(self.nodes.values().map(|it| &it.trial.write));
+        let hint = match transport {
+            Some(RequestTransport::Grpc) => advise_on_calls(&writes),
             _ => "",
         };
-        describe_failures("no node acknowledged a write", writes) + hint
+        describe_failures("no node acknowledged a write", writes.into_iter()) + hint
+    }
+}
+
+/// Returns a line of advice if all gRPC `calls` have failed for one reason that the file can remove.
+fn advise_on_calls(calls: &[&ExchangeAttempt]) -> &'static str {
+    let is_unimplemented = |call: &&ExchangeAttempt| {
+        call.response.iter().any(|it| it.status == ResponseStatus::Grpc(UNIMPLEMENTED))
+    };
+    let is_cut_off =
+        |call: &&ExchangeAttempt| call.error().is_some_and(|it| it.kind == "connection-lost");
+    if calls.iter().all(is_unimplemented) {
+        "\nthis port does not serve that method; name one of another service, or check `port` and `proto`"
+    } else if calls.iter().all(is_cut_off) {
+        "\ncheck that `port` is the store's gRPC port, and set `connection.tls` if it needs TLS"
+    } else {
+        ""
     }
 }

@@ -1,4 +1,5 @@
-//! Tests generated stores from their first cluster file to the verdict, with all proposals pasted.
+//! Tests generated stores from their first cluster file to the verdict: with `read` and `write`
+//! alone, and with all proposals pasted.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use squall_checker::verdict::Verdict;
 use squall_workloads::{ClientOperation, ClientOutcome, ObservedValue};
 
 use super::super::requests::ResponseRules;
-use super::tests::{exchange, parse_response};
+use super::tests::{exchange, infer, parse_response};
 
 const REFUSALS: &str = "not leader|not the leader, try 10.0.0.1:1|abandoned after 1 try: not leader|\
     read only|busy|leader not found|NOT OK";
@@ -40,12 +41,13 @@ impl GeneratedStore {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut pick =
             |all: &'static str| *Vec::from_iter(all.split('|')).choose(&mut rng).unwrap();
-        let table = pick("http|http|tcp|command");
-        let is_json = pick("json|text") == "json";
+        let table = pick("http|http|tcp|command|grpc");
+        let is_json = pick("json|text") == "json" || table == "grpc";
         let (good, missing, bad) = match table {
             "http" if is_json => ("200", "200|400|404|500", "200|202|400|404|409|499|500|503"),
             // An error in plain text with a good status would be a wrong value.
             "http" => ("200", "400|404|500", "303|400|404|409|412|499|500|502|503|504"),
+            "grpc" => ("0", "0|2|5", "0|2|5|9|14"),
             "tcp" => ("0", "0", "0"),
             _ => ("0", "0|1|2", "0|1|2"),
         };
@@ -65,6 +67,21 @@ impl GeneratedStore {
             refusal: respond(bad, "error|message", REFUSALS),
             doubt: respond(bad, "error|message", DOUBTS),
         }
+    }
+
+    /// Returns the rules of the first run, or `None` if it stops.
+    fn infer(&self) -> Option<ResponseRules> {
+        let value = self.value.replace('#', "424242");
+        let leader = [&*self.acknowledgement, &value, &value, &self.absence];
+        infer(self.table, "", &[leader, [&*self.refusal; 4]])
+    }
+
+    /// Returns the verdicts of the correct store, of a twin that serves a stale value, and of one that
+    /// loses its key.
+    fn verdicts(&self, rules: &ResponseRules) -> [Verdict; 3] {
+        let last_reads =
+            [self.value.replace('#', "15"), self.value.replace('#', "14"), self.absence.clone()];
+        last_reads.map(|it| verdict_of(&self.record(rules, it)))
     }
 
     /// Pastes proposals until there are none. Returns `None` if the exchange still fails.
@@ -140,28 +157,36 @@ fn verdict_of(events: &[Value]) -> Verdict {
 }
 
 fn check_stores(n_stores: u64) {
+    use Verdict::{Invalid, Valid};
     let mut wrong = Vec::new();
     let mut n_saved = 0;
+    let mut undecided = Vec::new();
     for store in (0..n_stores).map(GeneratedStore::from_seed) {
         let Some(rules) = store.configure() else {
             wrong.push(format!("no verdict: {store:?}"));
             continue;
         };
-        let mut correct = store.record(&rules, store.value.replace('#', "15"));
-        if verdict_of(&correct) == Verdict::Invalid {
-            wrong.push(format!("accused: {store:?}"));
+        let pasted = store.verdicts(&rules);
+        if !matches!(pasted, [correct, Invalid, Invalid] if correct != Invalid) {
+            wrong.push(format!("wrong with the proposals: {store:?}"));
         }
-        correct.retain(|it| it["f"] != "guess");
-        n_saved += u64::from(verdict_of(&correct) == Verdict::Invalid);
-        // One twin serves a stale value, and the other loses its key.
-        for last_read in [store.value.replace('#', "14"), store.absence.clone()] {
-            if verdict_of(&store.record(&rules, last_read.clone())) != Verdict::Invalid {
-                wrong.push(format!("missed `{last_read}`: {store:?}"));
+        match store.infer().map(|rules| store.verdicts(&rules)) {
+            Some([Invalid, ..] | [_, Valid, _] | [.., Valid]) => {
+                wrong.push(format!("wrong at the first run: {store:?}"));
             }
+            // Under faults, a correct store may give a response that misleads a default, such as 409
+            // for a write that takes effect. No exchange can see that, so both runs are unknown.
+            Some([correct, Invalid, Invalid]) if correct == Valid || correct == pasted[0] => {}
+            verdicts => undecided.push(format!("{verdicts:?}: {store:?}")),
         }
+        let mut correct = store.record(&rules, store.value.replace('#', "15"));
+        correct.retain(|it| it["f"] != "guess");
+        n_saved += u64::from(verdict_of(&correct) == Invalid);
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     assert!(n_saved > n_stores / 10, "guesses matter for only {n_saved} stores");
+    let n_undecided = undecided.len() as u64;
+    assert!(20 * n_undecided <= n_stores, "{n_undecided} undecided:\n{}", undecided.join("\n"));
 }
 
 #[test]

@@ -37,7 +37,7 @@ impl OpeningExchange<'_> {
                 return Ok(());
             }
         }
-        let mut lines = ProposedLines::new(file);
+        let mut lines = ProposedLines::new(self.rules().as_deref());
         lines.add_integer_keys();
         let quote = String::from_iter(refused.map(|it| it.quote()));
         bail!("{FAILED}: {} stores only keys that are integers\n{quote}{lines}", member.id)

@@ -7,6 +7,7 @@ mod diagnosis;
 mod first_node;
 #[cfg(test)]
 mod generated_stores;
+mod inference;
 mod integer_keys;
 mod operations;
 mod proposals;
@@ -16,6 +17,7 @@ mod tests;
 
 use std::fs::File;
 use std::io::Write;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
@@ -29,6 +31,7 @@ use squall_workloads::{
 pub(crate) use self::operations::{MissingFeature, TrialObject};
 pub(crate) use self::proposals::mentions_timeout;
 
+use super::requests::ResponseRules;
 use crate::stores::client::StoreClient;
 use crate::stores::client::raw_exchange::{RawExchange, RawResponse, describe_value, quote_line};
 use crate::stores::cluster_file::ClusterFileAdapter;
@@ -162,6 +165,11 @@ impl<'a> OpeningExchange<'a> {
     /// Returns the nodes in turn, as often as they may be asked.
     fn visits(&self) -> impl Iterator<Item = &'a Member> + use<'a> {
         self.members.iter().cycle().take(self.members.len().saturating_mul(self.rounds_max))
+    }
+
+    /// Returns the current rules of the table of requests, if the file has one.
+    fn rules(&self) -> Option<Arc<ResponseRules>> {
+        self.system.requests.as_ref().map(|it| it.rules())
     }
 
     fn deadline(&self) -> AdaptiveDeadline {

@@ -26,6 +26,8 @@ use crate::support::server_url::WireProtocol;
 /// The value that is written to registers. It is long, so that it can be found in a response.
 pub(super) const TRIAL_VALUE: i64 = 424_242;
 
+const COUNTS_AS_SUCCESS: &str = "this response counts as a success, but the key had another value";
+
 /// The error for a workload that the server of a built-in client does not implement, and that the
 /// run does not require. The run goes on without that workload.
 #[derive(Debug, thiserror::Error)]
@@ -187,6 +189,9 @@ impl OpeningExchange<'_> {
                     };
                 self.advise_on_update(&update, differing.as_ref());
                 drop(client);
+                if is_unmatched && let Some(rules) = self.rules() {
+                    self.confirm_updates(&update.last_node, &rules).await?;
+                }
                 let possible = [effect, Number(8), Number(7), Nothing];
                 return self
                     .require(
@@ -204,20 +209,26 @@ impl OpeningExchange<'_> {
         bail!(describe_failures("no node served a request", attempts.values()))
     }
 
-    /// Prints the rules that a successful `update` and a compare-and-set of a `differing` value lack.
+    /// Infers the rule that a successful `update` lacks, or else prints it. Also prints the rule for a
+    /// compare-and-set of a `differing` value.
     fn advise_on_update(&self, update: &ExchangeAttempt, differing: Option<&ExchangeAttempt>) {
-        for (field, attempt, other) in
-            [("ok", Some(update), differing), ("mismatch", differing, Some(update))]
-        {
-            let Some(attempt) =
-                attempt.filter(|it| matches!(it.outcome, ClientOutcome::Unknown(_)))
-            else {
-                continue;
-            };
-            let mut lines = ProposedLines::new(&self.system.settings.cluster);
-            lines.add_rules(field, &responses([attempt]), &responses(other));
-            lines.to_note(UNMATCHED, &[attempt]).lines().for_each(self.work.print_note);
+        let is_unknown = |it: &ExchangeAttempt| matches!(it.outcome, ClientOutcome::Unknown(_));
+        if is_unknown(update) {
+            let mut lines = ProposedLines::new(self.rules().as_deref());
+            lines.add_rules("ok", &responses([update]), &responses(differing));
+            if !self.infer(lines.rules.clone()) {
+                lines.to_note(UNMATCHED, &[update]).lines().for_each(self.work.print_note);
+            }
         }
+        let Some(differing) = differing else { return };
+        let why = match differing.error() {
+            None if !differing.has_form_of(update) => COUNTS_AS_SUCCESS,
+            Some(_) if is_unknown(differing) => UNMATCHED,
+            _ => return,
+        };
+        let mut lines = ProposedLines::new(self.rules().as_deref());
+        lines.add_rules("mismatch", &responses([differing]), &responses([update]));
+        lines.to_note(why, &[differing]).lines().for_each(self.work.print_note);
     }
 
     /// Tries compare-and-set, delete and listings, as far as the workload uses them.

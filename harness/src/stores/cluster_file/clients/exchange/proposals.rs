@@ -1,4 +1,4 @@
-//! Derives lines for `[http]`, `[tcp]` or `[command]` from recorded responses.
+//! Derives lines for a table of requests from recorded responses.
 
 use std::fmt;
 
@@ -8,14 +8,13 @@ use squall_checker::sorting::LightSort as _;
 use squall_workloads::OperationError;
 
 use super::super::requests::wording::{
-    format_rules, has_timeout_phrase, rule_for_form, toml_string,
+    format_rules, has_any_phrase, has_timeout_phrase, rule_for_form, toml_string,
 };
-use super::super::requests::{RequestTable, ResponseRule};
+use super::super::requests::{InferredRules, RequestTable, ResponseRule, ResponseRules};
 use super::ExchangeAttempt;
 use crate::stores::client::raw_exchange::RawResponse;
-use crate::stores::cluster_file::ClusterFile;
 use crate::support::codec;
-use crate::support::text_form::{fixed_parts, variable_words};
+use crate::support::text_form::{fixed_parts, fixed_parts_of_response, variable_words};
 
 /// Phrases with which followers refuse requests, without spaces and punctuation.
 const FOLLOWER_PHRASES: &str =
@@ -35,10 +34,9 @@ type IsWanted<'a> = &'a dyn Fn(&str, &str) -> bool;
 
 /// Returns whether `response` says that its node does not lead, or names the node that `is_leader`.
 pub(super) fn is_followers_response(response: &RawResponse, is_leader: IsWanted<'_>) -> bool {
-    let letters = response.text.to_lowercase().replace(|it: char| !it.is_ascii_alphabetic(), "");
-    FOLLOWER_PHRASES.split(' ').any(|it| letters.contains(it))
+    has_any_phrase(&response.text, FOLLOWER_PHRASES)
         || (response.text.lines().any(|it| line_expression(it, is_leader).is_some())
-            && !["unreach", "forward", "connect", "dial"].iter().any(|it| letters.contains(it)))
+            && !has_any_phrase(&response.text, "unreach forward connect dial"))
 }
 
 /// The lines to add to a table of requests. There are none for other clients.
@@ -46,15 +44,29 @@ pub(super) struct ProposedLines {
     name: &'static str,
     table: RequestTable,
     lines: Vec<String>,
+    /// The proposed rules for the fields that an exchange can prove.
+    pub(super) rules: InferredRules,
     /// Rules avoid this text if they can.
     pub(super) common_text: String,
 }
 
 impl ProposedLines {
-    pub(super) fn new(file: &ClusterFile) -> ProposedLines {
-        let name = file.request_transport().map_or("", |it| it.name());
-        let table = file.request_table().unwrap_or_default();
-        ProposedLines { name, table, lines: Vec::new(), common_text: String::new() }
+    pub(super) fn new(current: Option<&ResponseRules>) -> ProposedLines {
+        ProposedLines {
+            name: current.map_or("", |it| it.transport.name()),
+            table: current.map(|it| it.table.clone()).unwrap_or_default(),
+            lines: Vec::new(),
+            rules: InferredRules::default(),
+            common_text: String::new(),
+        }
+    }
+
+    /// Also proposes the `inferred` rules, unless their fields have newer ones.
+    pub(super) fn add_inferred(&mut self, inferred: &InferredRules) {
+        let field_of = |line: &String| line.split(' ').next().map(str::to_owned);
+        let mut lines = inferred.lines();
+        lines.retain(|line| self.lines.iter().all(|it| field_of(it) != field_of(line)));
+        self.lines.splice(0..0, lines);
     }
 
     pub(super) fn add_integer_keys(&mut self) {
@@ -62,7 +74,10 @@ impl ProposedLines {
     }
 
     pub(super) fn add_response_end(&mut self) {
-        self.lines.extend(self.table.response_end.is_none().then(|| "response_end = ''".into()));
+        if self.table.response_end.is_none() {
+            self.lines.push("response_end = ''".into());
+            self.rules.response_end = Some(String::new());
+        }
     }
 
     /// Returns a note that quotes the first of `attempts`, if there are lines to propose.
@@ -106,15 +121,18 @@ impl ProposedLines {
             let condition = match field {
                 "failed" => "  # only if it never takes effect",
                 "absent"
-                    if wanted
-                        .iter()
-                        .any(|it| it.text.trim().is_empty() && it.code() != Some(404)) =>
+                    if wanted.iter().any(|it| it.text.trim().is_empty() && !it.is_not_found()) =>
                 {
                     "  # only if no error looks the same"
                 }
                 _ => "",
             };
             self.lines.push(format_rules(field, &rules) + condition);
+            match field {
+                "ok" => self.rules.ok = Some(rules),
+                "absent" => self.rules.absent = Some(rules),
+                _ => {}
+            }
         }
     }
 
@@ -132,8 +150,12 @@ impl ProposedLines {
         let location =
             pointer.or_else(|| response.text.lines().find_map(|it| line_expression(it, is_wanted)));
         let old = if field == "value" { &self.table.value } else { &self.table.leader_hint };
-        let line = location.filter(|it| Some(it) != old.as_ref());
-        line.map(|it| self.lines.push(format!("{field} = {}", toml_string(&it)))).is_some()
+        let Some(location) = location.filter(|it| Some(it) != old.as_ref()) else { return false };
+        self.lines.push(format!("{field} = {}", toml_string(&location)));
+        if field == "value" {
+            self.rules.value = Some(location);
+        }
+        true
     }
 }
 
@@ -165,7 +187,7 @@ fn candidate_rules<'a>(
     fn trim(text: &str) -> &str {
         text.trim_matches(|it: char| it.is_whitespace() || "{}[],:=".contains(it))
     }
-    let parts = response.text.lines().flat_map(fixed_parts).map(|part| {
+    let parts = response.text.lines().flat_map(fixed_parts_of_response).map(|part| {
         // A part may begin or end inside a JSON string.
         let part = part.strip_prefix("\",").unwrap_or(part);
         let is_open = part.matches('"').count() % 2 == 1;

@@ -1,9 +1,9 @@
 //! Tries a write and a read on every node, until the responses show a working store or a mistake.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use squall_nemeses::deadline::AdaptiveDeadline;
 use squall_workloads::{ClientOperation, ClientOutcome, ObservedValue};
 
@@ -14,6 +14,7 @@ use super::proposals::mentions_timeout;
 use super::{
     ATTEMPT_TIMEOUT, ExchangeAttempt, OpeningExchange, RETRY_DELAY, SHORT_ATTEMPT_TIMEOUT, new_key,
 };
+use crate::stores::client::StoreClient;
 use crate::stores::{Member, System};
 
 /// Once a node works, the others get this long to learn of it.
@@ -24,6 +25,17 @@ const LAG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Limit on the unread writes that each node is asked for again.
 const UNREAD_WRITES_MAX: usize = 4;
+
+/// After a write that it does not return at once, a node gets no other for a time that doubles between
+/// these bounds. A store that commits slowly would otherwise fall ever further behind.
+const WRITE_PAUSE_MIN: Duration = Duration::from_millis(250);
+const WRITE_PAUSE_MAX: Duration = Duration::from_secs(4);
+
+#[derive(Debug, Clone, Copy)]
+struct WritePause {
+    began: Instant,
+    length: Duration,
+}
 
 /// A write to a key of its own, and the latest read of that key.
 #[derive(Debug, Clone)]
@@ -64,6 +76,7 @@ pub(super) struct NodeSurvey {
     retried_key: Option<String>,
     /// The number of writes with an unknown outcome, each of which may have been applied too.
     n_unknown: usize,
+    write_pauses: BTreeMap<String, WritePause>,
 }
 
 impl ExchangeAttempt {
@@ -94,7 +107,23 @@ impl NodeSurvey {
             usual_absence: None,
             retried_key: None,
             n_unknown: 0,
+            write_pauses: BTreeMap::new(),
         }
+    }
+
+    fn is_pausing_writes(&self, node: &str) -> bool {
+        self.write_pauses.get(node).is_some_and(|it| it.began.elapsed() < it.length)
+    }
+
+    /// Pauses the writes to `node` if `trial` may have succeeded, but was not read back.
+    fn pace_writes(&mut self, node: &str, trial: &TrialWrite) {
+        let is_accepted = trial.write.may_be_success() && !trial.write.looks_like_error();
+        if !is_accepted || trial.read.iter().any(|read| self.shows_value(read)) {
+            return;
+        }
+        let last = self.write_pauses.get(node).map(|it| it.length);
+        let length = last.map_or(WRITE_PAUSE_MIN, |it| WRITE_PAUSE_MAX.min(2 * it));
+        self.write_pauses.insert(node.to_owned(), WritePause { began: Instant::now(), length });
     }
 
     /// Returns whether `read` succeeded with the value that the trials write.
@@ -152,8 +181,34 @@ impl NodeSurvey {
 }
 
 impl OpeningExchange<'_> {
-    /// Visits the nodes in turn until one works and no other shows a problem, or time is up.
+    /// Checks that the store works, and learns what its responses mean.
     pub(super) async fn survey(&self, object: TrialObject) -> Result<()> {
+        let survey = self.resolve(self.visit_nodes(object).await?).await?;
+        let rules = self.rules();
+        if let Some(rules) = &rules {
+            survey.confirm_responses(rules);
+            let nodes = BTreeSet::from_iter(survey.absences().map(|it| it.last_node.clone()));
+            for node in nodes {
+                self.confirm_absence(&node, rules).await?;
+            }
+            if let Some(working) = survey.working() {
+                self.confirm_updates(&working.write.last_node, rules).await?;
+            }
+        }
+        if self.is_first {
+            if !self.system.settings.cluster.every_node_serves {
+                self.system.refusals.learn(survey.refusals());
+            }
+            let advice =
+                survey.advise_on_responses(rules.as_deref(), &self.system.redirect_targets);
+            let slow = self.system.requests.as_ref().and_then(|it| it.warning());
+            advice.lines().chain(slow.as_deref()).for_each(self.work.print_note);
+        }
+        Ok(())
+    }
+
+    /// Visits the nodes in turn until one works and no other shows a problem, or time is up.
+    pub(super) async fn visit_nodes(&self, object: TrialObject) -> Result<NodeSurvey> {
         let (mut survey, limit) = (NodeSurvey::new(object), self.deadline());
         let (mut since_effect, mut n_visits) = (None, 0);
         let short = self.work.operation_timeout.max(SHORT_ATTEMPT_TIMEOUT);
@@ -161,9 +216,14 @@ impl OpeningExchange<'_> {
             let is_slow = survey.problem() == Some(SurveyProblem::NoService)
                 && survey.nodes.get(&member.id).is_some_and(|it| it.is_unanswered());
             let timeout = if is_slow || !self.is_first { ATTEMPT_TIMEOUT } else { short };
-            self.visit(member, &mut survey, timeout.max(short)).await?;
+            let may_write = !self.is_first || !survey.is_pausing_writes(&member.id);
+            self.visit(member, &mut survey, may_write, timeout.max(short)).await?;
             n_visits += 1;
-            if self.is_first && survey.absence.is_none() && n_visits > self.members.len() {
+            if self.is_first
+                && may_write
+                && survey.absence.is_none()
+                && n_visits > self.members.len()
+            {
                 self.refuse_if_keys_must_be_integers(member).await?;
             }
             if !survey.effective.is_empty() {
@@ -176,10 +236,15 @@ impl OpeningExchange<'_> {
                 _ if n_visits < self.members.len() => false,
                 (Some((first, _)), _) if n_visits + 1 < first + self.members.len() => false,
                 (Some((_, [settle, _])), None) => {
-                    !self.has_new_refusals(&survey) || settle.is_over()
+                    let is_unsure =
+                        self.has_new_refusals(&survey) || self.has_doubtful_absences(&survey);
+                    !is_unsure || settle.is_over()
                 }
                 (Some((_, [settle, _])), Some(SurveyProblem::NotUnderstood)) => settle.is_over(),
-                (Some((_, [_, lag])), Some(SurveyProblem::HiddenRefusal)) => lag.is_over(),
+                (Some((_, [settle, lag])), Some(SurveyProblem::HiddenRefusal)) => {
+                    let is_plain = survey.hidden_refusals_say_so(&self.system.redirect_targets);
+                    if is_plain { settle.is_over() } else { lag.is_over() }
+                }
                 _ => limit.is_over(),
             };
             if is_over {
@@ -189,29 +254,13 @@ impl OpeningExchange<'_> {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         }
-        let cluster = &self.system.settings.cluster;
-        if let Some(problem) = survey.problem() {
-            survey.usual_absence = self.find_usual_absence(&survey).await?;
-            bail!(survey.explain(problem, cluster, &self.system.redirect_targets));
-        }
-        if let Some(requests) = &self.system.requests {
-            survey.confirm_writes(&requests.rules);
-            let nodes = BTreeSet::from_iter(survey.absences().map(|it| it.last_node.clone()));
-            for node in nodes {
-                self.confirm_absence(&node, &requests.rules).await?;
-            }
-            if let Some(working) = survey.working() {
-                self.confirm_updates(&working.write.last_node, &requests.rules).await?;
-            }
-        }
-        if self.is_first {
-            let refusals = survey.refusals().filter(|_| !cluster.every_node_serves);
-            self.system.refusals.learn(refusals);
-            let advice = survey.advise_on_responses(cluster, &self.system.redirect_targets);
-            let slow = self.system.requests.as_ref().and_then(|it| it.warning());
-            advice.lines().chain(slow.as_deref()).for_each(self.work.print_note);
-        }
-        Ok(())
+        Ok(survey)
+    }
+
+    /// Returns whether a node that has returned no value may only lag, and not refuse.
+    fn has_doubtful_absences(&self, survey: &NodeSurvey) -> bool {
+        survey.served.len() < self.members.len()
+            && self.rules().is_some_and(|it| !survey.doubtful_absences(&it).is_empty())
     }
 
     /// Returns whether a node refuses reads in a way that nothing in the cluster file explains.
@@ -219,25 +268,22 @@ impl OpeningExchange<'_> {
         !self.system.roles.iter().any(|it| it.role.has_leader) && survey.refusals().next().is_some()
     }
 
-    /// Writes a new key through `member` and reads it back. Then asks for earlier keys.
-    async fn visit(
+    /// Writes a new key, and reads it back. Also returns whether the node responds.
+    async fn try_new_key(
         &self,
-        member: &Member,
+        client: &mut dyn StoreClient,
         survey: &mut NodeSurvey,
         timeout: Duration,
-    ) -> Result<()> {
-        let (mut client, key) = (
-            self.system.client(member, "trial"),
-            survey.retried_key.take().unwrap_or_else(new_key),
-        );
+    ) -> Result<(NodeResponses, bool)> {
+        let key = survey.retried_key.take().unwrap_or_else(new_key);
         let (write, read, _) = survey.object.requests(&key);
         let is_register = survey.object == TrialObject::Register;
         // A node may own only some keys, so the key that it then stores is the best test.
         let unwritten = match is_register && !survey.effective.is_empty() {
-            true => Some(self.send(&mut *client, &read, timeout).await?),
+            true => Some(self.send(client, &read, timeout).await?),
             false => None,
         };
-        let write = self.send(&mut *client, &write, timeout).await?;
+        let write = self.send(client, &write, timeout).await?;
         let is_unknown = matches!(write.outcome, ClientOutcome::Unknown(_));
         // If the forms of responses are compared, a late effect must not seem to be another write's.
         let may_retry = !is_unknown || self.system.requests.is_none();
@@ -250,14 +296,33 @@ impl OpeningExchange<'_> {
         let mut responds =
             !trial.write.is_unanswered() || !survey.unread.is_empty() || survey.working().is_some();
         if responds && (is_register || !matches!(trial.write.outcome, ClientOutcome::Failed(_))) {
-            trial.read = Some(self.send(&mut *client, &read, timeout).await?);
+            trial.read = Some(self.send(client, &read, timeout).await?);
             responds = !trial.read.iter().any(ExchangeAttempt::is_unanswered);
         }
         survey.record(trial.clone());
-        let mut node = NodeResponses { trial, written: None, unwritten };
-        for mut earlier in
-            survey.unread.clone().into_iter().filter(|it| responds && it.key != node.trial.key)
-        {
+        Ok((NodeResponses { trial, written: None, unwritten }, responds))
+    }
+
+    /// Tries a new key through `member`, if it `may_write`. Then asks for earlier keys.
+    async fn visit(
+        &self,
+        member: &Member,
+        survey: &mut NodeSurvey,
+        may_write: bool,
+        timeout: Duration,
+    ) -> Result<()> {
+        let mut client = self.system.client(member, "trial");
+        let is_register = survey.object == TrialObject::Register;
+        let (mut node, responds) = match survey.nodes.get(&member.id) {
+            Some(last) if !may_write => (NodeResponses { unwritten: None, ..last.clone() }, true),
+            _ => self.try_new_key(&mut *client, survey, timeout).await?,
+        };
+        if may_write && is_register {
+            survey.pace_writes(&member.id, &node.trial);
+        }
+        let mut unread = if responds { survey.unread.clone() } else { Vec::new() };
+        unread.retain(|it| !may_write || it.key != node.trial.key);
+        for mut earlier in unread {
             let (_, read, _) = survey.object.requests(&earlier.key);
             earlier.read = Some(self.send(&mut *client, &read, timeout).await?);
             survey.record(TrialWrite { is_delayed: true, ..earlier });
@@ -272,6 +337,7 @@ impl OpeningExchange<'_> {
                 node.unwritten = Some(self.send(&mut *client, &read, timeout).await?);
             }
         }
+        self.notice_empty_absence(survey, &node);
         survey.record_node(&member.id, node);
         Ok(())
     }

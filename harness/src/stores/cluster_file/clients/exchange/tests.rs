@@ -1,14 +1,16 @@
 //! Tests what the exchange concludes from recorded responses, and that its proposals work.
 
+use squall_checker::history::responses::MeaningBasis::{self, Confirmed, Guessed};
 use squall_workloads::ClientOperation;
 
+use super::super::redirect_targets::RedirectTargets;
 use super::super::redirect_targets::tests::targets;
-use super::super::requests::ResponseRules;
 use super::diagnosis::SurveyProblem::{self, HiddenRefusal, NoService, NotUnderstood};
+use super::inference::INFERENCES_MAX;
 use super::operations::{TRIAL_VALUE, TrialObject};
 use super::survey::{NodeResponses, NodeSurvey, TrialWrite};
 use super::*;
-use crate::stores::client::raw_exchange::ResponseStatus::{Complete, ExitCode, Http};
+use crate::stores::client::raw_exchange::ResponseStatus::{Complete, ExitCode, Grpc, Http};
 use crate::stores::cluster_file::ClusterFile;
 
 /// A node's responses to a write, and to reads of that key, of a key that n1 has, and of an unused
@@ -20,6 +22,7 @@ pub(super) fn parse_response(table: &str, line: &str) -> RawResponse {
     let (code, text) = line.split_once(' ').unwrap();
     let status = match (table, code.parse().unwrap()) {
         ("http", code) => Http(code),
+        ("grpc", code) => Grpc(code),
         ("command", code) => ExitCode(code),
         _ => Complete,
     };
@@ -32,18 +35,59 @@ fn examine(table: &str, rules: &str, nodes: &[Responses<'_>]) -> (Option<SurveyP
     (problem, message)
 }
 
+fn compile(table: &str, rules: &str) -> ResponseRules {
+    let requests = "read = 'GET /$KEY'\nwrite = 'PUT /$KEY/$VALUE'";
+    let proto = if table == "grpc" { "proto = 'kv.proto'" } else { "" };
+    let file = format!("port = 1\nrun = 'x'\n[{table}]\n{proto}\n{requests}\n{rules}");
+    let file = ClusterFile::from_toml(&file).expect(rules);
+    let (transport, table) = (file.request_transport().unwrap(), file.request_table().unwrap());
+    ResponseRules::new(transport, &table, &file.inferred_rules).unwrap()
+}
+
 /// Also returns the rules, with what the exchange confirmed.
 pub(super) fn exchange(
     table: &str,
     rules: &str,
     nodes: &[Responses<'_>],
 ) -> (ResponseRules, Option<SurveyProblem>, String) {
-    let requests = "read = 'GET /$KEY'\nwrite = 'PUT /$KEY/$VALUE'";
-    let file = format!("port = 1\nrun = 'x'\n[{table}]\n{requests}\n{rules}");
-    let file = ClusterFile::from_toml(&file).expect(rules);
-    let rules =
-        ResponseRules::new(file.request_transport().unwrap(), &file.request_table().unwrap());
-    let (rules, mut survey) = (rules.unwrap(), NodeSurvey::new(TrialObject::Register));
+    let rules = compile(table, rules);
+    let survey = survey(&rules, nodes);
+    confirm(&survey, &rules);
+    let message = match survey.problem() {
+        Some(problem) => survey.explain(problem, Some(&rules), &two_targets()).message,
+        None => survey.advise_on_responses(Some(&rules), &two_targets()),
+    };
+    (rules, survey.problem(), message)
+}
+
+/// Returns the rules with which a run goes on, or `None` if it stops.
+pub(super) fn infer(table: &str, rules: &str, nodes: &[Responses<'_>]) -> Option<ResponseRules> {
+    let mut rules = compile(table, rules);
+    for _ in 0..=INFERENCES_MAX {
+        let survey = survey(&rules, nodes);
+        let Some(problem) = survey.problem() else {
+            confirm(&survey, &rules);
+            return Some(rules);
+        };
+        let proposed = survey.explain(problem, Some(&rules), &two_targets()).rules;
+        let proved = survey.keep_proved(proposed, &two_targets());
+        rules = rules.with_inferred(&proved.or(rules.inferred.clone())).unwrap();
+    }
+    None
+}
+
+fn two_targets() -> RedirectTargets {
+    targets(&[("10.0.0.1:1", None), ("10.0.0.2:1", None)])
+}
+
+fn confirm(survey: &NodeSurvey, rules: &ResponseRules) {
+    survey.confirm_responses(rules);
+    survey.absences().filter(|it| it.error().is_none()).for_each(|it| it.confirm("read", rules));
+}
+
+fn survey(rules: &ResponseRules, nodes: &[Responses<'_>]) -> NodeSurvey {
+    let table = rules.transport.name();
+    let mut survey = NodeSurvey::new(TrialObject::Register);
     for (node, responses) in ["n1", "n2", "n3"].into_iter().zip(nodes) {
         let attempt = |index: usize, operation: ClientOperation| {
             let response = parse_response(table, responses[index]);
@@ -69,15 +113,9 @@ pub(super) fn exchange(
         survey.record(trial.clone());
         survey.record_node(node, NodeResponses { trial, written, unwritten });
     }
-    let targets = targets(&[("10.0.0.1:1", None), ("10.0.0.2:1", None)]);
     let usual = survey.absences().next().cloned();
     survey.usual_absence = usual;
-    survey.confirm_writes(&rules);
-    survey.absences().filter(|it| it.error().is_none()).for_each(|it| it.confirm("read", &rules));
-    match survey.problem() {
-        Some(problem) => (rules, Some(problem), survey.explain(problem, &file, &targets)),
-        None => (rules, None, survey.advise_on_responses(&file, &targets)),
-    }
+    survey
 }
 
 /// Checks the proposed lines, and that no problem remains with them.
@@ -223,4 +261,71 @@ fn a_proposal_matches_the_secret_behind_a_mask() {
     let (_, message) =
         examine("http", "value = '/v'", &[LEADER, ["503 not leader for ${KEY_2}!"; 4]]);
     assert!(message.contains(r"'\Anot leader for .+!\s*\z'"), "{message}");
+}
+
+/// Returns the basis of a response to a read, or `None` if it has no result.
+fn basis_of_read(rules: &ResponseRules, line: &str) -> Option<MeaningBasis> {
+    let response = parse_response(rules.transport.name(), line);
+    let outcome = rules.classify(&ClientOperation::read("k"), &response);
+    matches!(outcome, ClientOutcome::Ok(_)).then(|| rules.assess("read", &response, &outcome).basis)
+}
+
+#[test]
+fn an_inferred_rule_is_confirmed_only_for_the_forms_that_were_seen() {
+    let rules = infer("http", "", &[LEADER]).unwrap();
+    assert_eq!(rules.inferred.lines(), ["value = '/v'"]);
+    assert_eq!(basis_of_read(&rules, r#"200 {"v": 7}"#), Some(Confirmed));
+    assert_eq!(basis_of_read(&rules, r#"200 {"v": 7, "stale": true}"#), Some(Guessed));
+
+    let rules = infer("tcp", "", &[working("0 OK", "0 424242", "0 not found")]).unwrap();
+    assert_eq!(rules.inferred.lines(), ["ok = ['OK']", "absent = ['not found']"]);
+    assert_eq!(basis_of_read(&rules, "0 not found"), Some(Confirmed));
+    assert_eq!(basis_of_read(&rules, "0 leader not found"), Some(Guessed));
+}
+
+#[test]
+fn a_rule_in_the_file_is_never_replaced() {
+    assert!(infer("http", "value = '/other'", &[LEADER]).is_none());
+    let store = working("0 STORED", "0 424242", "0 nil");
+    assert!(infer("tcp", "ok = ['OK']", &[store]).is_none());
+    let rules = infer("tcp", "ok = ['STORED']", &[store]).unwrap();
+    assert_eq!(rules.inferred.lines(), ["absent = ['nil']"]);
+}
+
+#[test]
+fn a_success_without_an_effect_is_ruled_out_only_if_it_says_that_it_is_a_refusal() {
+    let rules = infer("http", "", &[LEADER, [r#"200 {"success": false}"#; 4]]).unwrap();
+    assert_eq!(basis_of_read(&rules, r#"200 {"success": false}"#), None);
+    assert!(rules.table.failed.is_empty());
+    let loses = [r#"200 {"success": true, "buffered": true}"#, "404 ", LEADER[1], "404 "];
+    assert!(infer("http", "", &[LEADER, loses]).is_none());
+}
+
+#[test]
+fn a_missing_key_that_looks_like_any_error_stays_a_guess() {
+    let rules = infer("command", "", &[working("0 OK", "0 424242", "1 ")]).unwrap();
+    assert_eq!(basis_of_read(&rules, "1 "), Some(Guessed));
+
+    let leader = working(r#"0 {"ok":true}"#, r#"0 {"value":"424242"}"#, "0 {}");
+    let basis = |follower| basis_of_read(&infer("grpc", "", &[leader, follower]).unwrap(), "0 {}");
+    assert_eq!(basis([r#"0 {"notLeader":true}"#; 4]), Some(Confirmed));
+    assert_eq!(basis(["14 UNAVAILABLE: not the leader"; 4]), Some(Confirmed));
+    assert_eq!(basis(["0 {}"; 4]), Some(Guessed));
+}
+
+#[test]
+fn no_grpc_status_is_a_definite_failure_unless_the_file_says_so() {
+    let rules = compile("grpc", "value = '/value'\nfailed = [9]");
+    let fails = |code: &u16| {
+        let response = parse_response("grpc", &format!("{code} why"));
+        matches!(
+            rules.classify(&ClientOperation::write("k", 1), &response),
+            ClientOutcome::Failed(_)
+        )
+    };
+    assert_eq!(Vec::from_iter((0..=16).filter(fails)), [9]);
+    for omitted in ["0 {}", "5 NOT_FOUND"] {
+        let outcome = rules.classify(&ClientOperation::read("k"), &parse_response("grpc", omitted));
+        assert_eq!(outcome, ClientOutcome::Ok(ObservedValue::Nothing));
+    }
 }

@@ -1,13 +1,13 @@
 //! Decides what the meaning of a response rests on: the cluster file, the opening exchange, or a guess.
 
-use std::sync::{RwLock, RwLockReadGuard};
+use std::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 
 use squall_checker::history::responses::{MeaningBasis, ResponseDeclarations, ResponseMeaning};
 use squall_workloads::ClientOutcome;
 
 use super::rules::{MISMATCH_STATUSES, ResponseRules, RuleFit};
-use super::table::ResponseRule;
-use super::wording::{format_rules, looks_like_error, rule_for_form};
+use super::table::{RequestTransport, ResponseRule};
+use super::wording::{format_rules, looks_like_error, rule_for_form, toml_string};
 use crate::stores::client::raw_exchange::{
     RawExchange, RawResponse, ResponseStatus, may_be_guess, meaning_of,
 };
@@ -22,16 +22,29 @@ struct ConfirmedResponse {
     meaning: ResponseMeaning,
     form: (Option<u16>, String),
     example: RawResponse,
-    /// The delete of a missing key shows no effect, so this says nothing about other requests.
-    is_of_delete: bool,
+    /// The kind of request that got it.
+    kind: String,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct ConfirmedResponses(RwLock<Vec<ConfirmedResponse>>);
+pub(super) struct ConfirmedResponses {
+    all: RwLock<Vec<ConfirmedResponse>>,
+    /// The forms that a missing key gets, but that an error may have too.
+    doubtful_absences: Mutex<Vec<(Option<u16>, String)>>,
+}
 
 impl ResponseRules {
     fn confirmed(&self) -> RwLockReadGuard<'_, Vec<ConfirmedResponse>> {
-        self.confirmed.0.read().expect("no holder of this lock panics")
+        self.confirmed.all.read().expect("no holder of this lock panics")
+    }
+
+    fn doubtful_absences(&self) -> MutexGuard<'_, Vec<(Option<u16>, String)>> {
+        self.confirmed.doubtful_absences.lock().expect("no holder of this lock panics")
+    }
+
+    /// Keeps it a guess that a response of this form means a missing key.
+    pub(in crate::stores::cluster_file) fn distrust_absence(&self, response: &RawResponse) {
+        self.doubtful_absences().push(response.form());
     }
 
     /// Records that `response` to the `kind` of request really had its `outcome`.
@@ -43,24 +56,30 @@ impl ResponseRules {
     ) {
         let meaning = meaning_of(kind, Some(response), outcome);
         // A write may take effect in spite of an error.
-        let is_chance =
-            meaning == ResponseMeaning::Ok && kind != "delete" && looks_like_error(response);
+        let is_chance = match meaning {
+            ResponseMeaning::Ok => kind != "delete" && looks_like_error(response),
+            ResponseMeaning::Absent => self.doubtful_absences().contains(&response.form()),
+            _ => false,
+        };
         if response.status != ACCEPTED && !is_chance && !self.is_confirmed(kind, meaning, response)
         {
             let confirmed = ConfirmedResponse {
                 meaning,
                 form: response.form(),
                 example: response.clone(),
-                is_of_delete: kind == "delete",
+                kind: kind.to_owned(),
             };
-            self.confirmed.0.write().expect("no holder of this lock panics").push(confirmed);
+            self.confirmed.all.write().expect("no holder of this lock panics").push(confirmed);
         }
     }
 
     fn is_confirmed(&self, kind: &str, meaning: ResponseMeaning, response: &RawResponse) -> bool {
         let form = response.form();
+        // The delete of a missing key shows no effect, and each gRPC method has its own responses.
+        let carries_over =
+            |other: &str| other != "delete" && self.transport != RequestTransport::Grpc;
         self.confirmed().iter().any(|it| {
-            it.meaning == meaning && it.form == form && (kind == "delete" || !it.is_of_delete)
+            it.meaning == meaning && it.form == form && (it.kind == kind || carries_over(&it.kind))
         })
     }
 
@@ -100,12 +119,15 @@ impl ResponseRules {
         };
         let is_declared = match meaning {
             _ if fit == RuleFit::Status => true,
-            ResponseMeaning::Value => return MeaningBasis::Confirmed,
+            ResponseMeaning::Value if self.inferred.value.is_none() => {
+                return MeaningBasis::Confirmed;
+            }
             // `OK` is also a part of `NOT OK`, and `not found` of `leader not found`.
             ResponseMeaning::Ok => fit == RuleFit::Exact && response.status != ACCEPTED,
             ResponseMeaning::Absent => {
-                fit == RuleFit::Exact
-                    && (has_usual_status() || matches!(response.status, ResponseStatus::Http(200)))
+                let is_success =
+                    matches!(response.status, ResponseStatus::Http(200) | ResponseStatus::Grpc(0));
+                fit == RuleFit::Exact && (has_usual_status() || is_success)
             }
             ResponseMeaning::Failed
                 if matches!(response.status, ResponseStatus::Http(307 | 308)) =>
@@ -130,11 +152,12 @@ impl ResponseRules {
         response: &RawResponse,
     ) -> ResponseDeclarations {
         let confirmed = self.confirmed();
-        let is_ordinary = |it: &RawResponse| {
-            matches!(it.status, ResponseStatus::Http(200) | ResponseStatus::ExitCode(0))
-        };
+        let is_ordinary = matches!(
+            response.status,
+            ResponseStatus::Http(200) | ResponseStatus::Grpc(0) | ResponseStatus::ExitCode(0)
+        );
         let has_own_status =
-            !is_ordinary(response) && confirmed.iter().all(|it| it.form.0 != response.code());
+            !is_ordinary && confirmed.iter().all(|it| it.form.0 != response.code());
         let needs_status = meaning == ResponseMeaning::Absent
             || response.status == ACCEPTED
             || response.text.trim().is_empty();
@@ -150,10 +173,16 @@ impl ResponseRules {
         });
         definite.push(rule.clone());
         definite.dedup();
-        ResponseDeclarations {
-            table: self.transport.name().into(),
-            definite: format_rules(&meaning.to_string(), &definite),
-            unknown: format_rules("unknown", &[&self.table.unknown[..], &[rule]].concat()),
-        }
+        let definite = match (meaning, &self.table.value) {
+            (ResponseMeaning::Value, Some(place)) => format!("value = {}", toml_string(place)),
+            _ => format_rules(&meaning.to_string(), &definite),
+        };
+        // If the usual response for a missing key were unknown, no run could begin.
+        let unknown = if self.doubtful_absences().contains(&response.form()) {
+            "# change the store, so that its errors differ from a missing key".into()
+        } else {
+            format_rules("unknown", &[&self.table.unknown[..], &[rule]].concat())
+        };
+        ResponseDeclarations { table: self.transport.name().into(), definite, unknown }
     }
 }

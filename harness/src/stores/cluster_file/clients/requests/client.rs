@@ -18,8 +18,9 @@ use tokio::time::timeout;
 use super::super::redirect_targets::{RedirectTarget, RedirectTargets};
 use super::super::redirects::redirect_to;
 use super::command::CommandTurn;
+use super::grpc::GrpcConnection;
 use super::tcp::LineConnection;
-use super::{RequestProtocol, RequestTemplate, command};
+use super::{RequestProtocol, RequestTemplate, ResponseRules, command};
 use crate::stores::Member;
 use crate::stores::client::StoreClient;
 use crate::stores::client::raw_exchange::{
@@ -30,19 +31,21 @@ use crate::stores::cluster_file::clients::program_error::ClientProgramError;
 use crate::stores::cluster_file::leaders::LeaderTracker;
 use crate::stores::cluster_file::readiness::ClientPortTracker;
 use crate::stores::http::{HttpConnection, HttpError};
-use crate::stores::protocols::UNSUPPORTED;
+use crate::stores::protocols::{TlsSettings, UNSUPPORTED};
 
 /// The connection or command that carries a request to a node.
 enum RequestChannel {
     Http(HttpConnection),
+    Grpc(GrpcConnection),
     Line(LineConnection),
     Command(Command, CommandTurn),
 }
 
-/// A client for `[http]`, `[tcp]` or `[command]`.
+/// A client for `[http]`, `[grpc]`, `[tcp]` or `[command]`.
 pub(in crate::stores::cluster_file) struct RequestClient {
     target: Arc<RedirectTarget>,
     protocol: Arc<RequestProtocol>,
+    tls: Option<Arc<TlsSettings>>,
     /// The `PATH` and the directory of commands.
     place: (String, PathBuf),
     leaders: LeaderTracker,
@@ -76,6 +79,10 @@ impl RequestClient {
             last_exchange: RawExchange::default(),
             target: Arc::new(system.to_redirect_target(member)),
             protocol: Arc::clone(protocol),
+            tls: system
+                .grpc_tls
+                .get_or_init(|| Some(system.tls_settings()?.for_http2().into()))
+                .clone(),
             place: (system.path.clone(), system.settings.files.clone()),
             leaders: system.leaders.clone(),
             targets: system.redirect_targets.clone(),
@@ -125,15 +132,26 @@ impl RequestClient {
                 let text = template.encode(&mut connection, &variables).map_err(unsupported)?;
                 Ok((text, RequestChannel::Http(connection)))
             }
+            RequestTemplate::Grpc(template) => {
+                let mut connection = match idle {
+                    Some(RequestChannel::Grpc(it)) if it.is_usable() => it,
+                    _ => {
+                        let host = self.target.listed_host.as_deref();
+                        let open = GrpcConnection::open(address, host, self.tls.as_deref());
+                        connect_within(deadline, open).await.map_err(failed)?
+                    }
+                };
+                let text = template.encode(&mut connection, &variables).map_err(unsupported)?;
+                Ok((text, RequestChannel::Grpc(connection)))
+            }
             RequestTemplate::Line(_) if operation.key.contains(char::is_whitespace) => {
                 Err(unsupported("a line cannot have a key with white space".into()))
             }
             RequestTemplate::Line(line) => {
                 let connection = match idle {
                     Some(RequestChannel::Line(it)) if it.is_usable(framing) => it,
-                    _ => timeout(deadline, LineConnection::open(address))
+                    _ => connect_within(deadline, LineConnection::open(address))
                         .await
-                        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
                         .map_err(failed)?,
                 };
                 Ok((framing.terminate(variables.expand(line)), RequestChannel::Line(connection)))
@@ -154,6 +172,7 @@ impl RequestClient {
         &self,
         request: &str,
         channel: &mut RequestChannel,
+        deadline: Duration,
     ) -> Result<(RawResponse, ResponseHeaders), OperationError> {
         let lost = |error: io::Error| OperationError::new("connection-lost", error.to_string());
         match channel {
@@ -166,10 +185,14 @@ impl RequestClient {
                 Err(HttpError::Io(error)) => Err(lost(error)),
                 Err(error) => Err(OperationError::new("malformed-reply", error.to_string())),
             },
-            RequestChannel::Line(connection) => Ok((
-                connection.exchange(request, &self.protocol.framing).await.map_err(lost)?,
-                ResponseHeaders::default(),
-            )),
+            RequestChannel::Grpc(connection) => {
+                Ok((connection.exchange(deadline).await?, ResponseHeaders::default()))
+            }
+            RequestChannel::Line(connection) => {
+                let end = &self.protocol.rules().response_end;
+                let response = connection.exchange(request, &self.protocol.framing, end).await;
+                Ok((response.map_err(lost)?, ResponseHeaders::default()))
+            }
             RequestChannel::Command(shell, turn) => {
                 match self.protocol.commands.run(shell, turn).await {
                     Ok(response) => Ok((response, ResponseHeaders::default())),
@@ -185,11 +208,11 @@ impl RequestClient {
     /// leader. After any other failure, the node is expected to serve again eventually.
     fn interpret(
         &self,
+        rules: &ResponseRules,
         operation: &ClientOperation,
         response: &RawResponse,
         location: Option<&str>,
     ) -> ClientOutcome {
-        let rules = &self.protocol.rules;
         let redirect = location.filter(|_| asks_to_repeat_elsewhere(response));
         let (note, has_failed) = match rules.classify(operation, response) {
             ClientOutcome::Failed(note) if note.kind != MISMATCH => (note, true),
@@ -229,6 +252,13 @@ impl RequestClient {
     }
 }
 
+async fn connect_within<T>(
+    deadline: Duration,
+    open: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    timeout(deadline, open).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+}
+
 /// Other redirects may point to the result of a request that took effect (RFC 9110, 15.4).
 fn asks_to_repeat_elsewhere(response: &RawResponse) -> bool {
     matches!(response.code(), Some(307 | 308))
@@ -263,21 +293,22 @@ impl StoreClient for RequestClient {
                 return (ClientOutcome::Failed(note), Vec::new());
             };
 
-            let result = timeout(deadline, self.exchange(&text, &mut channel)).await;
+            let result = timeout(deadline, self.exchange(&text, &mut channel, deadline)).await;
             let timed_out = |_| OperationError::new("timeout", "timed out waiting for a response");
             let mut raw = RawExchange::default();
             let (outcome, response) = match (result.map_err(timed_out), &channel) {
                 (Ok(Ok((response, headers))), _) => {
+                    let rules = self.protocol.rules();
                     let mut outcome =
-                        self.interpret(operation, &response, headers.location.as_deref());
-                    raw = self.protocol.rules.assess(request_kind(request), &response, &outcome);
+                        self.interpret(&rules, operation, &response, headers.location.as_deref());
+                    raw = rules.assess(request_kind(request), &response, &outcome);
                     raw.may_be_cut = headers.lacks_length
                         && request.is_read_only()
                         && response.has_good_status();
                     if raw.may_be_cut
                         && raw.basis == MeaningBasis::Guessed
                         && response.text.is_empty()
-                        && self.protocol.rules.has_confirmed_absence()
+                        && rules.has_confirmed_absence()
                     {
                         outcome = cut_body_outcome();
                     }
@@ -288,8 +319,10 @@ impl StoreClient for RequestClient {
                 }
                 (Ok(Err(note)) | Err(note), _) => (ClientOutcome::Unknown(note), None),
             };
-            // After text that no rule describes, the real response may still be on its way.
-            if !matches!(outcome, ClientOutcome::Unknown(_)) {
+            // After text that no rule describes, the real response may still be on its way. A gRPC
+            // call ends with its status.
+            let has_ended = matches!(channel, RequestChannel::Grpc(_)) && response.is_some();
+            if has_ended || !matches!(outcome, ClientOutcome::Unknown(_)) {
                 self.idle.insert(self.target.node.clone(), channel);
             }
             self.last_exchange = RawExchange { request: Some(text), response, ..raw };
@@ -303,7 +336,10 @@ impl StoreClient for RequestClient {
 
     fn abandon(&mut self) {
         self.prepared = None;
-        self.idle.remove(&self.target.node);
+        // An idle gRPC connection has no call in flight.
+        if !matches!(self.idle.get(&self.target.node), Some(RequestChannel::Grpc(_))) {
+            self.idle.remove(&self.target.node);
+        }
     }
 
     fn take_exchange(&mut self) -> RawExchange {

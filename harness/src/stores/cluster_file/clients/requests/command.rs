@@ -61,7 +61,7 @@ impl CommandGate {
         (SLOW_COMMAND_MS..u64::MAX / 1_000).contains(&fastest_ms).then(|| {
             format!(
                 "warning: the fastest command took {fastest_ms} ms on the idle cluster, so the run \
-                 may get too few operations; `[tcp]`, `[http]` and client programs start no process"
+                 may get too few operations; `[http]`, `[grpc]`, `[tcp]` and client programs start no process"
             )
         })
     }

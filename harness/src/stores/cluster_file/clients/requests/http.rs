@@ -36,7 +36,7 @@ impl HttpRequestTemplate {
         if !path.starts_with('/') || path.contains(' ') {
             return Err(wrong());
         }
-        let headers = lines
+        let mut headers: Vec<(String, String)> = lines
             .map(|line| {
                 let (name, value) = line
                     .split_once(':')
@@ -45,6 +45,11 @@ impl HttpRequestTemplate {
             })
             .collect::<Result<_, String>>()?;
         let body = body.strip_suffix('\n').unwrap_or(body).to_owned();
+        // Most frameworks parse JSON only with this header.
+        let has_type = headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("content-type"));
+        if !has_type && body.trim_start().starts_with(['{', '[']) {
+            headers.push(("Content-Type".into(), "application/json".into()));
+        }
         Ok(HttpRequestTemplate { method, path: path.to_owned(), headers, body })
     }
 
@@ -95,7 +100,12 @@ mod tests {
         let text = "PUT /$KEY\nX-Client: $NODE\n\n{\"v\": $VALUE}";
         let write = HttpRequestTemplate::parse(text).unwrap();
         assert_eq!((write.method.as_str(), write.path.as_str()), ("PUT", "/$KEY"));
-        assert_eq!(write.headers, [("X-Client".to_owned(), "$NODE".to_owned())]);
+        let headers = [("X-Client", "$NODE"), ("Content-Type", "application/json")];
+        assert_eq!(write.headers, headers.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        for other in ["PUT /$KEY\n\n$VALUE", "PUT /$KEY\ncontent-type: text/plain\n\n{}"] {
+            let headers = HttpRequestTemplate::parse(other).unwrap().headers;
+            assert!(headers.iter().all(|(_, value)| value != "application/json"), "{other}");
+        }
         assert_eq!(write.body, "{\"v\": $VALUE}");
     }
 }

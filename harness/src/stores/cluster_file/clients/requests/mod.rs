@@ -1,11 +1,13 @@
-//! The client for `[http]`, `[tcp]` and `[command]`: request templates and rules for their
-//! responses, over one of three transports (docs/cluster-file.md).
+//! The client for `[http]`, `[grpc]`, `[tcp]` and `[command]`: request templates and rules for their
+//! responses, over one of four transports (docs/cluster-file.md).
 
 mod basis;
 mod client;
 mod command;
 mod embedded_error;
+mod grpc;
 mod http;
+mod inferred;
 mod rules;
 mod table;
 mod tcp;
@@ -14,8 +16,9 @@ mod tests;
 pub(in crate::stores::cluster_file) mod wording;
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use squall_workloads::{ClientFunction, ClientOperation, OperationArgument};
 
@@ -23,8 +26,11 @@ pub(in crate::stores::cluster_file) use self::client::{
     RequestClient, add_leader_hint_or_fail_read,
 };
 use self::command::CommandGate;
+pub(crate) use self::grpc::propose_grpc_table;
+use self::grpc::{GrpcRequestTemplate, GrpcSchema};
 use self::http::HttpRequestTemplate;
 pub(in crate::stores::cluster_file) use self::http::encode_path;
+pub(crate) use self::inferred::InferredRules;
 pub(crate) use self::rules::{ERROR_IN_RESPONSE, UNMATCHED_RESPONSE};
 pub(in crate::stores::cluster_file) use self::rules::{ResponseRules, parse_json_value};
 pub(crate) use self::table::{RequestTable, RequestTransport, ResponseRule};
@@ -38,6 +44,7 @@ static NEXT_REQUEST_ID: AtomicU64 = AtomicU64::new(1);
 #[derive(Debug)]
 enum RequestTemplate {
     Http(HttpRequestTemplate),
+    Grpc(GrpcRequestTemplate),
     Line(String),
     Command(String),
 }
@@ -53,7 +60,7 @@ impl RequestTemplate {
                 serde_json::Value::from(text.replace(r"\n", "\n").replace(r"\r", "\r"))
             )),
             RequestTransport::Http => HttpRequestTemplate::parse(text).map(RequestTemplate::Http),
-            RequestTransport::Tcp => Ok(RequestTemplate::Line(text.into())),
+            _ => Ok(RequestTemplate::Line(text.into())),
         }
     }
 }
@@ -63,7 +70,9 @@ impl RequestTemplate {
 pub(in crate::stores::cluster_file) struct RequestProtocol {
     /// By the name of their field.
     templates: BTreeMap<&'static str, RequestTemplate>,
-    pub(in crate::stores::cluster_file) rules: ResponseRules,
+    /// They change only during the opening exchange.
+    rules: Mutex<Arc<ResponseRules>>,
+    has_integer_keys: bool,
     /// With `integer_keys`, the number of each key that was used.
     key_numbers: Mutex<BTreeMap<String, usize>>,
     framing: TcpFraming,
@@ -71,30 +80,68 @@ pub(in crate::stores::cluster_file) struct RequestProtocol {
 }
 
 impl RequestProtocol {
-    /// Parses the cluster file's table of requests, if it has one.
+    /// Parses the table of requests, if the cluster file in `dir` has one.
     ///
     /// # Errors
     /// If a field is invalid; the message names it.
     pub(in crate::stores::cluster_file) fn from_cluster_file(
         file: &ClusterFile,
+        dir: &Path,
     ) -> Result<Option<RequestProtocol>, String> {
-        let Some((mut table, transport)) = file.request_table().zip(file.request_transport())
-        else {
+        let Some((table, transport)) = file.request_table().zip(file.request_transport()) else {
             return Ok(None);
         };
-        let (rules, framing) = (ResponseRules::new(transport, &table)?, TcpFraming::new(&table)?);
-        let templates = table.requests_mut().map(|(field, text)| {
-            let parsed = RequestTemplate::parse(transport, text);
-            Ok((field, parsed.map_err(|why| format!("`{}.{field}`: {why}", transport.name()))?))
-        });
-        let templates = templates.collect::<Result<_, String>>()?;
+        let schema: Option<GrpcSchema> = table.load_schema(dir)?;
+        let mut templates = BTreeMap::new();
+        for (field, text) in table.clone().requests_mut() {
+            let parsed = match &schema {
+                Some(it) => GrpcRequestTemplate::parse(text, it, &table).map(RequestTemplate::Grpc),
+                None => RequestTemplate::parse(transport, text),
+            };
+            let named = |why: String| format!("`{}.{field}`: {why}", transport.name());
+            templates.insert(field, parsed.map_err(named)?);
+        }
+        let rules = ResponseRules::new(transport, &table, &file.inferred_rules)?;
         Ok(Some(RequestProtocol {
             templates,
-            rules,
-            framing,
+            rules: Mutex::new(Arc::new(rules)),
+            has_integer_keys: table.integer_keys,
+            framing: TcpFraming::new(&table),
             key_numbers: Mutex::default(),
             commands: CommandGate::new(),
         }))
+    }
+
+    fn lock_rules(&self) -> MutexGuard<'_, Arc<ResponseRules>> {
+        self.rules.lock().expect("no holder of this lock panics")
+    }
+
+    pub(in crate::stores::cluster_file) fn rules(&self) -> Arc<ResponseRules> {
+        Arc::clone(&self.lock_rules())
+    }
+
+    /// Uses `proved` for the fields that the file leaves out. Returns whether a rule has changed.
+    pub(in crate::stores::cluster_file) fn add_inferred_rules(
+        &self,
+        proved: InferredRules,
+    ) -> bool {
+        self.change_inferred_rules(|older| proved.or(older))
+    }
+
+    /// Returns whether there were any.
+    pub(in crate::stores::cluster_file) fn forget_inferred_rules(&self) -> bool {
+        self.change_inferred_rules(|_| InferredRules::default())
+    }
+
+    fn change_inferred_rules(&self, change: impl FnOnce(InferredRules) -> InferredRules) -> bool {
+        let mut rules = self.lock_rules();
+        match rules.with_inferred(&change(rules.inferred.clone())) {
+            Ok(changed) if changed.inferred != rules.inferred => {
+                *rules = Arc::new(changed);
+                true
+            }
+            _ => false,
+        }
     }
 
     /// Returns a warning if the commands that have run so far were slow.
@@ -130,7 +177,7 @@ impl RequestProtocol {
 
     /// Returns the value of `$KEY`.
     pub(in crate::stores::cluster_file) fn key_text(&self, key: &str) -> String {
-        if !self.rules.table.integer_keys {
+        if !self.has_integer_keys {
             return key.to_owned();
         }
         let mut numbers = self.key_numbers.lock().expect("no holder of this lock panics");

@@ -1,6 +1,7 @@
 //! Decides what a response means (docs/cluster-file.md).
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use regex::bytes::Regex;
 use serde_json::Value;
@@ -12,10 +13,13 @@ use squall_workloads::{
 
 use super::basis::ConfirmedResponses;
 use super::embedded_error::{error_message, find_embedded_error};
+use super::grpc::pointer_with_json_names;
+use super::inferred::InferredRules;
 use super::table::{RequestTable, RequestTransport, ResponseRule};
 use super::wording::has_timeout_phrase;
 use crate::stores::client::raw_exchange::{RawResponse, ResponseStatus};
 use crate::stores::cluster_file::log_table::compile_regex;
+use crate::stores::grpc_status::{DEADLINE_EXCEEDED, UNAVAILABLE};
 use crate::support::secrets::hide;
 
 /// 4xx statuses after which a request may still take effect: Request Timeout, Too Early, Too Many
@@ -32,7 +36,7 @@ pub(crate) const ERROR_IN_RESPONSE: &str = "error-in-answer";
 pub(crate) const UNMATCHED_RESPONSE: &str = "unmatched-response";
 
 /// Compiles a regular expression in which `^` and `$` match at each line.
-pub(super) fn compile_for_lines(text: &str) -> Result<Regex, String> {
+fn compile_for_lines(text: &str) -> Result<Regex, String> {
     compile_regex(text).and_then(|_| compile_regex(&format!("(?mR){text}")))
 }
 
@@ -121,7 +125,10 @@ enum ResponsePart {
 }
 
 impl ResponsePart {
-    fn new(text: &str) -> Result<ResponsePart, String> {
+    fn new(text: &str, transport: RequestTransport) -> Result<ResponsePart, String> {
+        if text.starts_with('/') && transport == RequestTransport::Grpc {
+            return Ok(ResponsePart::Pointer(pointer_with_json_names(text)));
+        }
         if text.starts_with('/') {
             return Ok(ResponsePart::Pointer(text.into()));
         }
@@ -148,9 +155,14 @@ impl ResponsePart {
 /// The compiled rules of a [`RequestTable`].
 #[derive(Debug)]
 pub(in crate::stores::cluster_file) struct ResponseRules {
-    pub(super) transport: RequestTransport,
-    pub(super) table: RequestTable,
-    pub(super) confirmed: ConfirmedResponses,
+    pub(in crate::stores::cluster_file) transport: RequestTransport,
+    /// The table as the file has it.
+    written: RequestTable,
+    pub(in crate::stores::cluster_file) inferred: InferredRules,
+    /// The table with the inferred rules.
+    pub(in crate::stores::cluster_file) table: RequestTable,
+    pub(super) confirmed: Arc<ConfirmedResponses>,
+    pub(super) response_end: Regex,
     unknown: ResponseMatcher,
     failed: ResponseMatcher,
     mismatch: ResponseMatcher,
@@ -164,8 +176,11 @@ impl ResponseRules {
     /// Compiles the rules. An error names its field.
     pub(in crate::stores::cluster_file) fn new(
         transport: RequestTransport,
-        table: &RequestTable,
+        written: &RequestTable,
+        inferred: &InferredRules,
     ) -> Result<ResponseRules, String> {
+        let inferred = inferred.clone().yielding_to(written);
+        let table = &inferred.fill(written.clone());
         let is_http = transport == RequestTransport::Http;
         let named = |field: &str, why: String| format!("`{}.{field}`: {why}", transport.name());
         let matcher = |field: &str, rules: Option<&Vec<ResponseRule>>| {
@@ -180,14 +195,19 @@ impl ResponseRules {
             }
         };
         let part = |field: &str, text: &Option<String>| {
-            text.as_deref().map(ResponsePart::new).transpose().map_err(|why| named(field, why))
+            let part = text.as_deref().map(|text| ResponsePart::new(text, transport));
+            part.transpose().map_err(|why| named(field, why))
         };
         let usual = is_http.then(|| MISMATCH_STATUSES.map(ResponseRule::Status).to_vec());
         let mismatch = table.mismatch.as_ref().or(usual.as_ref());
         Ok(ResponseRules {
             transport,
+            written: written.clone(),
+            inferred,
             table: table.clone(),
-            confirmed: ConfirmedResponses::default(),
+            confirmed: Arc::default(),
+            response_end: compile_for_lines(table.response_end.as_deref().unwrap_or("\n"))
+                .map_err(|why| named("response_end", why))?,
             unknown: matcher("unknown", Some(&table.unknown))?.unwrap_or_default(),
             failed: matcher("failed", Some(&table.failed))?.unwrap_or_default(),
             mismatch: matcher("mismatch", mismatch)?.unwrap_or_default(),
@@ -198,15 +218,34 @@ impl ResponseRules {
         })
     }
 
+    /// Returns the file's rules with other `inferred` ones. What is confirmed stays so.
+    pub(in crate::stores::cluster_file) fn with_inferred(
+        &self,
+        inferred: &InferredRules,
+    ) -> Result<ResponseRules, String> {
+        let rules = ResponseRules::new(self.transport, &self.written, inferred)?;
+        Ok(ResponseRules { confirmed: Arc::clone(&self.confirmed), ..rules })
+    }
+
     fn is_http(&self) -> bool {
         self.transport == RequestTransport::Http
+    }
+
+    fn is_grpc(&self) -> bool {
+        self.transport == RequestTransport::Grpc
+    }
+
+    /// Returns whether neither the file nor a convention of HTTP says how a missing key looks.
+    pub(in crate::stores::cluster_file) fn has_inferred_absence(&self) -> bool {
+        self.written.absent.is_none()
+            && (self.inferred.absent.is_some() || self.inferred.value.is_some() || self.is_grpc())
     }
 
     /// Returns how the file's own list for `meaning` describes `response`.
     pub(super) fn fit(&self, meaning: ResponseMeaning, response: &RawResponse) -> RuleFit {
         let matcher = match meaning {
-            ResponseMeaning::Ok => self.ok.as_ref(),
-            ResponseMeaning::Absent => self.absent.as_ref(),
+            ResponseMeaning::Ok if self.written.ok.is_some() => self.ok.as_ref(),
+            ResponseMeaning::Absent if self.written.absent.is_some() => self.absent.as_ref(),
             ResponseMeaning::Mismatch if self.table.mismatch.is_some() => Some(&self.mismatch),
             ResponseMeaning::Failed => Some(&self.failed),
             ResponseMeaning::Unknown => Some(&self.unknown),
@@ -235,9 +274,11 @@ impl ResponseRules {
             return false;
         };
         // These come from a proxy, or from a node that cannot look the key up.
-        if matches!(response.status, ResponseStatus::Http(502..=504))
-            && !absent.has_status_of(response)
-        {
+        let is_outage = matches!(
+            response.status,
+            ResponseStatus::Http(502..=504) | ResponseStatus::Grpc(DEADLINE_EXCEEDED | UNAVAILABLE)
+        );
+        if is_outage && !absent.has_status_of(response) {
             return false;
         }
         let found = absent.find(response);
@@ -257,6 +298,7 @@ impl ResponseRules {
         let error = |kind: &str| OperationError::new(kind.to_owned(), response.to_string());
         let by_status = || match response.status {
             ResponseStatus::Http(status) => error(&format!("http-{status}")),
+            ResponseStatus::Grpc(status) => error(&format!("grpc-{status}")),
             ResponseStatus::ExitCode(code) => error(&format!("exit-{code}")),
             _ => error("error-response"),
         };
@@ -284,7 +326,7 @@ impl ResponseRules {
                 .interpret_success(response, reads)
                 .unwrap_or_else(|| ClientOutcome::Unknown(error(UNMATCHED_RESPONSE))),
             _ if has_timed_out => ClientOutcome::Unknown(by_status()),
-            ResponseStatus::Http(404) if may_be_absent && self.absent.is_none() => {
+            _ if response.is_not_found() && may_be_absent && self.absent.is_none() => {
                 ClientOutcome::Ok(ObservedValue::Nothing)
             }
             ResponseStatus::Http(it @ 400..500) if !INDETERMINATE_STATUSES.contains(&it) => {
@@ -312,7 +354,7 @@ impl ResponseRules {
             let is_ok = self.ok.as_ref().map_or(self.is_http(), |it| it.matches(response));
             return is_ok.then_some(ClientOutcome::Ok(ObservedValue::Nothing));
         }
-        let is_missing = self.is_http() && pointer.is_some() && json.is_some();
+        let is_missing = (self.is_http() || self.is_grpc()) && pointer.is_some() && json.is_some();
         let value = match &self.value {
             Some(part) => {
                 part.find(response, json.as_ref()).or(is_missing.then_some(Value::Null))?

@@ -1,5 +1,8 @@
-//! The tables `[http]`, `[tcp]` and `[command]` of a cluster file, which have the same fields.
+//! The tables `[http]`, `[grpc]`, `[tcp]` and `[command]` of a cluster file, which have the same
+//! fields.
 
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use regex::bytes::Regex;
@@ -7,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall_checker::history::responses::ResponseMeaning;
 
+use super::grpc::GrpcSchema;
 use crate::stores::cluster_file::claims::OptionalOperation;
 use crate::stores::cluster_file::format::ClusterFile;
 use crate::stores::cluster_file::log_table::compile_regex;
@@ -22,6 +26,7 @@ static CREDENTIAL: LazyLock<Regex> = LazyLock::new(|| {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RequestTransport {
     Http,
+    Grpc,
     Tcp,
     Command,
 }
@@ -31,6 +36,7 @@ impl RequestTransport {
     pub(crate) fn name(self) -> &'static str {
         match self {
             RequestTransport::Http => "http",
+            RequestTransport::Grpc => "grpc",
             RequestTransport::Tcp => "tcp",
             RequestTransport::Command => "command",
         }
@@ -42,7 +48,7 @@ impl RequestTransport {
 #[serde(untagged, deny_unknown_fields, expecting = "expected a number, a text or { regex = '…' }")]
 #[schemars(rename = "Refusal")]
 pub(crate) enum ResponseRule {
-    /// An HTTP status code, or the exit code of a command.
+    /// A status code of HTTP or gRPC, or the exit code of a command.
     Status(u16),
     /// Text that the response contains. The empty text matches only an empty response.
     Text(String),
@@ -55,6 +61,7 @@ pub(crate) enum ResponseRule {
 
 /// Templates of requests, and rules for their responses. `$KEY` and `$VALUE` are replaced by the key
 /// and the value. An HTTP request has a method and a path, then headers, an empty line and the body.
+/// A gRPC request has a method and a message as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "HttpTable", expecting = "a table of requests", deny_unknown_fields)]
 pub(crate) struct RequestTable {
@@ -109,9 +116,26 @@ pub(crate) struct RequestTable {
     /// is empty, the first data that arrives is the response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) response_end: Option<String>,
+    /// For `[grpc]`: the store's `.proto` file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) proto: Option<PathBuf>,
+    /// For `[grpc]`: further directories in which to search the imports of `proto`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) import_paths: Vec<PathBuf>,
+    /// For `[grpc]`: the metadata of each request, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) metadata: BTreeMap<String, String>,
 }
 
 impl RequestTable {
+    /// Compiles `proto`, if the table has it. `dir` is the directory of the cluster file.
+    pub(super) fn load_schema(&self, dir: &Path) -> Result<Option<GrpcSchema>, String> {
+        let Some(proto) = &self.proto else { return Ok(None) };
+        let import_paths = Vec::from_iter(self.import_paths.iter().map(|it| dir.join(it)));
+        let schema = GrpcSchema::load(&dir.join(proto), &import_paths);
+        schema.map(Some).map_err(|why| format!("`grpc.proto`: {why}"))
+    }
+
     /// Returns the list that declares `meaning`, unless a default takes its place.
     pub(crate) fn rules_of(&self, meaning: ResponseMeaning) -> Option<Vec<ResponseRule>> {
         match meaning {
@@ -142,7 +166,9 @@ impl RequestTable {
     /// Returns the credentials that the requests spell out, each with its name.
     pub(in crate::stores::cluster_file) fn literal_credentials(mut self) -> Vec<(String, String)> {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let requests = self.requests_mut().map(|(_, request)| &*request);
+        let metadata =
+            Vec::from_iter(self.metadata.iter().map(|(name, it)| format!("{name}: {it}")));
+        let requests = self.requests_mut().map(|(_, request)| &*request).chain(&metadata);
         let found = requests.flat_map(|it| CREDENTIAL.captures_iter(it.as_bytes()));
         found.map(|it| (text(&it[1]), text(&it[2]))).collect()
     }
@@ -153,6 +179,7 @@ impl ClusterFile {
     pub(crate) fn request_transports(&self) -> impl Iterator<Item = RequestTransport> + use<> {
         let all = [
             self.http.as_ref().map(|_| RequestTransport::Http),
+            self.grpc.as_ref().map(|_| RequestTransport::Grpc),
             self.tcp.as_ref().map(|_| RequestTransport::Tcp),
             self.command.as_ref().map(|_| RequestTransport::Command),
         ];
@@ -163,9 +190,17 @@ impl ClusterFile {
         self.request_transports().next()
     }
 
-    /// Returns `[http]`, `[tcp]` or `[command]`.
+    /// Returns `[http]`, `[grpc]`, `[tcp]` or `[command]`.
     pub(crate) fn request_table(&self) -> Option<RequestTable> {
-        self.http.as_ref().or(self.tcp.as_ref()).or(self.command.as_ref()).cloned()
+        [&self.http, &self.grpc, &self.tcp, &self.command].into_iter().flatten().next().cloned()
+    }
+
+    /// Returns the `.proto` file of `[grpc]` and its imports, for a cluster file in `dir`.
+    pub(crate) fn proto_files(&self, dir: &Path) -> Vec<PathBuf> {
+        match self.grpc.as_ref().map(|table| table.load_schema(dir)) {
+            Some(Ok(Some(schema))) => schema.files,
+            _ => Vec::new(),
+        }
     }
 
     /// Checks the table of requests, if there is one.
@@ -200,6 +235,16 @@ impl ClusterFile {
                 "`request_end` and `response_end` are for `[tcp]`, not `[{name}]`"
             ));
         }
+        let has_grpc_fields =
+            table.proto.is_some() || !table.import_paths.is_empty() || !table.metadata.is_empty();
+        if transport == RequestTransport::Grpc && table.proto.is_none() {
+            return Err("`grpc` needs `proto`, the path of the store's `.proto` file".into());
+        }
+        if transport != RequestTransport::Grpc && has_grpc_fields {
+            return Err(format!(
+                "`proto`, `import_paths` and `metadata` are for `[grpc]`, not `[{name}]`"
+            ));
+        }
         let mut updates = self.operations.iter().flatten().filter_map(|it| it.as_update());
         if let Some(operation) = updates.find(|it| !table.has_template_for(*it)) {
             return Err(format!(
@@ -207,6 +252,6 @@ impl ClusterFile {
                 operation.name()
             ));
         }
-        super::ResponseRules::new(transport, &table).map(drop)
+        super::ResponseRules::new(transport, &table, &self.inferred_rules).map(drop)
     }
 }

@@ -11,18 +11,16 @@ use rustix::net::{RecvFlags, recv};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::rules::compile_for_lines;
 use super::table::RequestTable;
 use crate::host::sandbox::connect_as_client;
 use crate::stores::client::raw_exchange::{RawResponse, ResponseStatus};
 
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-/// How a store delimits its requests and responses, and what it does with its connections.
+/// How a store delimits its requests, and what it does with its connections.
 #[derive(Debug)]
 pub(super) struct TcpFraming {
     request_end: String,
-    response_end: Regex,
     /// Whether the first reuse of a connection worked. Many stores serve one request on each, and a
     /// request that crosses their close would have an unknown outcome.
     keeps_connections: OnceLock<bool>,
@@ -32,14 +30,12 @@ pub(super) struct TcpFraming {
 }
 
 impl TcpFraming {
-    pub(super) fn new(table: &RequestTable) -> Result<TcpFraming, String> {
-        let end = compile_for_lines(table.response_end.as_deref().unwrap_or("\n"));
-        Ok(TcpFraming {
+    pub(super) fn new(table: &RequestTable) -> TcpFraming {
+        TcpFraming {
             request_end: table.request_end.clone().unwrap_or_else(|| "\n".into()),
-            response_end: end.map_err(|why| format!("`tcp.response_end`: {why}"))?,
             keeps_connections: OnceLock::new(),
             has_sent_extra_data: AtomicBool::new(false),
-        })
+        }
     }
 
     /// Appends the end of a request, unless `line` has it.
@@ -79,6 +75,7 @@ impl LineConnection {
         &mut self,
         request: &str,
         framing: &TcpFraming,
+        response_end: &Regex,
     ) -> io::Result<RawResponse> {
         /// Records the result of a reuse, also if the future is dropped at a timeout.
         struct ReuseTrial<'a>(Option<&'a OnceLock<bool>>, bool);
@@ -96,7 +93,7 @@ impl LineConnection {
             if self.stream.read_buf(&mut self.received).await? == 0 {
                 return Err(io::Error::other("the node closed the connection"));
             }
-            match framing.response_end.find(&self.received) {
+            match response_end.find(&self.received) {
                 Some(end) => break end,
                 None if self.received.len() < RESPONSE_BYTES_MAX => {}
                 None => return Err(io::Error::other("the response has no end within 1 MiB")),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use regex::bytes::Regex;
 use squall_workloads::{ClientOutcome, MISMATCH};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -21,7 +22,9 @@ fn parse(fields: &str, table: &str, rules: &str) -> Result<ClusterFile, String> 
 }
 
 fn protocol(table: &str, rules: &str) -> RequestProtocol {
-    RequestProtocol::from_cluster_file(&parse("", table, rules).unwrap()).unwrap().unwrap()
+    RequestProtocol::from_cluster_file(&parse("", table, rules).unwrap(), ".".as_ref())
+        .unwrap()
+        .unwrap()
 }
 
 fn operation(name: &str) -> ClientOperation {
@@ -38,7 +41,7 @@ fn operation(name: &str) -> ClientOperation {
 fn assert_outcomes(protocol: &RequestProtocol, cases: &[(&str, ResponseStatus, &str, &str)]) {
     for (name, status, body, expected) in cases {
         let response = RawResponse::new(*status, body.as_bytes());
-        let outcome = match protocol.rules.classify(&operation(name), &response) {
+        let outcome = match protocol.rules().classify(&operation(name), &response) {
             ClientOutcome::Ok(seen) => format!("{seen:?}"),
             ClientOutcome::Failed(error) if error.kind == MISMATCH => MISMATCH.into(),
             ClientOutcome::Failed(_) => "failed".into(),
@@ -230,7 +233,8 @@ async fn a_key_is_data_in_a_command() {
 /// Sends one request to a server that responds with `parts`, and then closes the connection or not.
 async fn exchange(rules: &str, parts: &[&str], closes: bool) -> (String, bool) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let framing = protocol("tcp", rules).framing;
+    let protocol = protocol("tcp", rules);
+    let (framing, end) = (&protocol.framing, &protocol.rules().response_end);
     let mut connection = LineConnection::open(listener.local_addr().unwrap()).await.unwrap();
     let (mut server, _) = listener.accept().await.unwrap();
     let serve = async {
@@ -243,9 +247,9 @@ async fn exchange(rules: &str, parts: &[&str], closes: bool) -> (String, bool) {
             server.shutdown().await.unwrap();
         }
     };
-    let (response, ()) = tokio::join!(connection.exchange("x\n", &framing), serve);
+    let (response, ()) = tokio::join!(connection.exchange("x\n", framing, end), serve);
     let response = response.ok().or(connection.incomplete_response()).unwrap();
-    (response.to_string(), connection.is_usable(&framing))
+    (response.to_string(), connection.is_usable(framing))
 }
 
 #[tokio::test]
@@ -268,10 +272,13 @@ async fn connections_are_not_reused_once_a_second_request_was_ignored() {
     let mut first = LineConnection::open(address).await.unwrap();
     let (mut server, _) = listener.accept().await.unwrap();
     server.write_all(b"OK\n").await.unwrap();
-    first.exchange("x\n", &framing).await.unwrap();
+    let end = Regex::new("\n").unwrap();
+    first.exchange("x\n", &framing, &end).await.unwrap();
     let other = LineConnection::open(address).await.unwrap();
     assert!(other.is_usable(&framing));
-    assert!(tokio::time::timeout(Duration::ZERO, first.exchange("x\n", &framing)).await.is_err());
+    assert!(
+        tokio::time::timeout(Duration::ZERO, first.exchange("x\n", &framing, &end)).await.is_err()
+    );
     assert!(!other.is_usable(&framing));
 }
 

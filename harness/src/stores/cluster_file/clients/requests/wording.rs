@@ -15,6 +15,20 @@ const TIMEOUT_PHRASES: &str =
 const ERROR_WORDS: &str = "err error fail failed failure exception not cannot unable unknown unavailable \
     lost abort aborted retry leadership unsure maybe";
 
+/// Phrases for a missing key, without spaces and punctuation.
+const ABSENCE_PHRASES: &str =
+    "notfound nosuch nokey novalue unknownkey foundfalse exist missing absent empty nil null none";
+
+/// Returns whether `text` has one of the `phrases`, however it spaces and capitalizes it.
+pub(in crate::stores::cluster_file) fn has_any_phrase(text: &str, phrases: &str) -> bool {
+    let letters = text.to_lowercase().replace(|it: char| !it.is_ascii_alphabetic(), "");
+    phrases.split(' ').any(|it| letters.contains(it))
+}
+
+pub(in crate::stores::cluster_file) fn names_missing_key(response: &RawResponse) -> bool {
+    response.is_not_found() || has_any_phrase(&response.text, ABSENCE_PHRASES)
+}
+
 pub(in crate::stores::cluster_file) fn has_timeout_phrase(text: &str) -> bool {
     let text = text.to_lowercase();
     TIMEOUT_PHRASES.split(',').any(|phrase| text.contains(phrase))
