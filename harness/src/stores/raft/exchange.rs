@@ -11,7 +11,7 @@ use super::super::wire::{WireErrorDetails, WireMicroOp, WireReply, WireRequest};
 /// The error kind for a command whose client session has expired.
 pub(crate) const SESSION_EXPIRED: &str = "session-expired";
 
-/// The string that an increment appends; a counter's value is the length of its string.
+/// The string that an increment by 1 appends. Another amount is appended as in `(5)`.
 const INCREMENT: &str = "+";
 
 /// Converts a client's request to the Raft store's wire format and passes the result to `send`.
@@ -42,6 +42,9 @@ fn send_operation_request(operation: &ClientOperation, send: impl FnOnce(&WireRe
             expect: expected.map(|value| value.to_string()).as_deref(),
             value: &new.to_string(),
         }),
+        (ClientFunction::Increment, OperationArgument::Value(amount)) if amount != 1 => {
+            send(&WireRequest::Append { key, value: &format!("({amount})") })
+        }
         (ClientFunction::Increment, _) => send(&WireRequest::Append { key, value: INCREMENT }),
         (ClientFunction::AddElement, OperationArgument::Value(element)) => {
             send(&WireRequest::Append { key, value: &self::encode_element(element) })
@@ -84,13 +87,14 @@ pub(crate) fn to_operation_error(details: WireErrorDetails) -> OperationError {
     OperationError { leader: details.leader, ..OperationError::new(details.kind, details.message) }
 }
 
-/// Parses a stored counter. Each increment appends a `+`, so `+++` is 3.
+/// Parses a stored counter, such as `++(5)`, which is 7.
 fn parse_counter(text: &str) -> ObservedValue {
     let others = text.replace(INCREMENT, "");
-    match i64::try_from(text.len()) {
-        Ok(count) if others.is_empty() => ObservedValue::Number(count),
-        _ => ObservedValue::foreign(text),
-    }
+    let n_ones = (text.len() - others.len()) as i64;
+    let sum = others.split_inclusive(')').try_fold(n_ones, |sum, part| {
+        sum.checked_add(part.strip_prefix('(')?.strip_suffix(')')?.parse().ok()?)
+    });
+    sum.map_or_else(|| ObservedValue::foreign(text), ObservedValue::Number)
 }
 
 fn send_transaction_request(transaction: &ClientTransaction, send: impl FnOnce(&WireRequest<'_>)) {
@@ -137,6 +141,7 @@ mod tests {
     fn counts_increments() {
         assert_eq!(parse_counter(""), ObservedValue::Number(0));
         assert_eq!(parse_counter("+++"), ObservedValue::Number(3));
+        assert_eq!(parse_counter("+(5)+(-3)"), ObservedValue::Number(4));
         assert_eq!(parse_counter("++x"), ObservedValue::Foreign("++x".into()));
     }
 
