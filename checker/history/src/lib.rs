@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use squall_record::{
-    checkpoints, crashes, driver_events, fault_remarks, mark, responses, rounds,
+    checkpoints, crashes, driver_events, fault_remarks, mark, responses, rounds, steps,
 };
 
 use self::feeds::ChangeFeeds;

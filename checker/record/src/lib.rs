@@ -11,6 +11,7 @@ pub mod mark;
 pub mod responses;
 pub mod rounds;
 pub mod rule;
+pub mod steps;
 mod stored;
 pub mod trace;
 pub mod verdict;

@@ -31,6 +31,8 @@ pub enum Rule {
     /// Sums up several workloads.
     Workloads,
 
+    /// Each request of a scenario has the result that its step expects.
+    Expectation,
     /// No process crashes.
     Crash,
     /// No node logs a forbidden line. The model `log` has the same name.

@@ -44,6 +44,7 @@ pub mod recovery;
 mod result;
 pub mod roles;
 pub(crate) mod rules;
+mod scenario;
 pub mod serving;
 mod siblings;
 #[cfg(test)]
@@ -65,6 +66,7 @@ pub use self::normalized_message::normalize_message;
 pub use self::readiness::STALL_MS;
 pub use self::result::CheckResult;
 use self::rules::check_remaining_rules;
+pub use self::scenario::{describe_response, recorded_steps};
 pub use self::traces::unrecorded_trace_violations;
 pub use self::vacuity::is_conclusive;
 pub use crate::finding::{

@@ -6,7 +6,8 @@ use super::evidence::RunEvidence;
 use super::logged_leaders;
 use super::{
     CheckResult, NodeTraceAvailability, crash, drivers, ending, fault_notes, heal, logs, marks,
-    mixed, notes, rare_states, readiness, recovery, serving, traces, vacuity, without_sandbox,
+    mixed, notes, rare_states, readiness, recovery, scenario, serving, traces, vacuity,
+    without_sandbox,
 };
 use crate::feeds;
 use crate::finding::{Rule, RuleFinding, ViolationClass};
@@ -18,6 +19,7 @@ use crate::verdict::Verdict;
 
 /// The rules that need only the records of the run. Findings of equal severity keep this order.
 const RULES: &[fn(&History) -> Vec<RuleFinding>] = &[
+    scenario::check_steps,
     crash::check_crashes,
     drivers::check_drivers,
     logs::check_logs,
@@ -99,7 +101,9 @@ fn check_run_evidence(
     if ending::is_complete(timeline) {
         added.extend(evidence.findings());
         let raft = traces.raft_rules();
-        added.extend(rare_states::check_election_after_leader_loss(header, timeline, raft));
+        if !scenario::has_scenario(history) {
+            added.extend(rare_states::check_election_after_leader_loss(header, timeline, raft));
+        }
         // Coverage is irrelevant once a violation is found.
         if result.verdict != Verdict::Invalid {
             result.notes.splice(..0, evidence.missing_evidence_notes());

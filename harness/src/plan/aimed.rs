@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall_workloads::WorkloadKind;
 
+use super::scenario::CLIENTS_PER_WORKLOAD;
 use super::{RunPlan, RunWorkload};
 use crate::stores::cluster_file::OptionalOperation;
 
@@ -40,6 +41,9 @@ pub enum AimedRequest {
     /// The requests of the fault `rounds`, which every plan with that fault has.
     #[serde(skip)]
     Round,
+    /// The requests of a scenario's steps.
+    #[serde(skip)]
+    Step,
 }
 
 /// The aimed clients that send one kind of request, spread over the nodes.
@@ -151,6 +155,7 @@ impl RunPlan {
         let n_nodes = self.system.n_nodes_for_clients();
         match request {
             AimedRequest::Round => n_nodes * ROUND_CLIENTS_PER_NODE + ROUND_CLIENTS_FOR_BRANCHES,
+            AimedRequest::Step => CLIENTS_PER_WORKLOAD,
             // Two transactions on each node can contend even if only a leader serves.
             AimedRequest::Txn => 2 * n_nodes.min(NODES_MAX),
             AimedRequest::Delete | AimedRequest::Late => n_nodes.min(NODES_MAX),
@@ -165,6 +170,18 @@ impl RunPlan {
             .filter(|it| self.aimed_requests.contains(it))
             .chain(has_rounds.then_some(AimedRequest::Round))
             .filter_map(|it| Some((it, self.workload_with(it)?)))
+            .chain(self.workloads_with_steps().into_iter().map(|index| (AimedRequest::Step, index)))
+    }
+
+    /// Returns the index of the first workload of each name, if the plan has a scenario.
+    fn workloads_with_steps(&self) -> Vec<usize> {
+        if self.scenario.is_none() || !self.system.has_client() {
+            return Vec::new();
+        }
+        let parts = self.workload.component_workloads();
+        let is_first =
+            |index: &usize| parts[..*index].iter().all(|it| it.name() != parts[*index].name());
+        (0..parts.len()).filter(is_first).collect()
     }
 
     /// Returns the clients for deletes, transactions and rounds, which take the very last of `n_client_indices`.

@@ -42,6 +42,12 @@ impl RunPlan {
         if is_omitted("disk_rules") {
             self.disk_rules = self.system.spec().disk_rules;
         }
+        if self.is_hand_written(document) {
+            for (index, injection) in self.schedule.iter_mut().enumerate() {
+                let is_open = document.pointer(&format!("/schedule/{index}/must_fire")).is_none();
+                injection.must_fire |= is_open && injection.when.is_some();
+            }
+        }
         if is_omitted("requested") || self.lacks_requested_kinds() {
             // There are more episodes than a run has time for.
             let has_spares = self.has_episodes() && !is_omitted("requested");
@@ -84,6 +90,13 @@ impl RunPlan {
             }
         }
         self.fill_missing_node_orders();
+    }
+
+    /// Squall writes its version into a plan, and requests a kind if the plan has faults. Earlier
+    /// releases requested none for episodes.
+    fn is_hand_written(&self, document: &Value) -> bool {
+        let may_be_stored = self.has_episodes() && self.version != crate::support::build::ID;
+        document.get("version").is_none() || (self.lacks_requested_kinds() && !may_be_stored)
     }
 
     fn lacks_requested_kinds(&self) -> bool {

@@ -62,7 +62,7 @@ impl RunPlan {
         limits
             .chain(restart)
             .chain(failovers)
-            .chain([self.upgrade_worst_case_ms()])
+            .chain([self.upgrade_worst_case_ms(), self.scenario_worst_case_ms()])
             .fold(self.timing.worst_case_ms(), u64::saturating_add)
     }
 

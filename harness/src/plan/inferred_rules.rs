@@ -70,6 +70,7 @@ impl RunPlan {
     /// it inferred, and the operations that work.
     pub(crate) fn adopt_findings_of(&mut self, history: &History) {
         self.require_operations_tested_in(history);
+        self.adopt_steps_of(history);
         let Some(file) = self.system.file_mut() else { return };
         for (_, event) in history.events() {
             if let HarnessEvent::InferredRules(rules) = event {

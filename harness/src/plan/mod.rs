@@ -20,6 +20,7 @@ pub(crate) mod options;
 pub(crate) mod recorded;
 pub(crate) mod replay;
 mod rounds;
+pub(crate) mod scenario;
 pub(crate) mod schedule;
 pub(crate) mod scope;
 mod script;
@@ -125,6 +126,9 @@ pub struct RunPlan {
     /// An explicit list of all client operations, used instead of generating them from the seed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub script: Vec<ScriptedOperation>,
+    /// The steps that the run takes instead of following `schedule` and `script`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) scenario: Option<scenario::ScenarioPlan>,
     /// Whether `script` repeats a history, so that the run may be as short as that was.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) repeats_history: bool,
@@ -209,6 +213,9 @@ pub struct FaultInjection {
     /// for the fault to last its full duration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub when: Option<FaultTrigger>,
+    /// Whether the run is `VACUOUS` unless `when` fires. Defaults to true in a hand-written plan.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub must_fire: bool,
     /// The fault to inject.
     pub fault: Fault,
     /// The nodes that this fault targeted in the run being replayed. The replay targets the same
@@ -258,6 +265,7 @@ impl FaultInjection {
             at_ms,
             for_ms,
             when: None,
+            must_fire: false,
             fault,
             struck: None,
             episode: None,
@@ -344,6 +352,7 @@ impl RunPlan {
             lasting_keys: LASTING_KEYS_DEFAULT,
             feeds: 0,
             script: Vec::new(),
+            scenario: None,
             repeats_history: false,
             aimed_clients: false,
             aimed_requests: Vec::new(),
@@ -398,12 +407,21 @@ impl RunPlan {
             || self.has_packet_triggers()
             || self.has_inter_domain_latency()
             || self.has_link_faults()
-            || self.has_rounds();
+            || self.prefers_switch();
         match self.network {
             Some(kind) => kind,
             None if needs_switch => NetworkKind::Switch,
             None => NetworkKind::Kernel,
         }
+    }
+
+    /// Returns true if the `switch` network is worth choosing wherever the machine has it. It cuts a
+    /// link at once, which the next step of a scenario may rely on.
+    pub(crate) fn prefers_switch(&self) -> bool {
+        let has_cuts = self.possible_faults().any(|it| it.mechanism() == FaultMechanism::Cuts);
+        let is_plain = self.topology.is_none() && !self.balancer && self.overlay.is_none();
+        self.has_rounds()
+            || (self.scenario.is_some() && has_cuts && is_plain && self.network.is_none())
     }
 
     /// Returns true if the schedule has a link fault other than a partition, such as delay or loss.
@@ -413,7 +431,7 @@ impl RunPlan {
 
     /// Returns the scheduled kinds of link faults other than partitions.
     pub(crate) fn link_fault_kinds(&self) -> BTreeSet<&'static str> {
-        let faults = self.schedule.iter().map(|injection| &injection.fault);
+        let faults = self.possible_faults();
         faults.filter(|fault| fault.mechanism() == FaultMechanism::Links).map(Fault::kind).collect()
     }
 
@@ -423,11 +441,11 @@ impl RunPlan {
         &self,
         capabilities: &ShapingCapabilities,
     ) -> BTreeMap<String, String> {
-        let refused = self.schedule.iter().filter_map(|injection| {
-            let why = capabilities.why_unsupported(&injection.fault.link_quality()?)?;
+        let refused = self.possible_faults().filter_map(|fault| {
+            let why = capabilities.why_unsupported(&fault.link_quality()?)?;
             let why =
                 format!("`--network kernel` cannot inject this fault on this machine ({why})");
-            Some((injection.fault.kind().to_owned(), why))
+            Some((fault.kind().to_owned(), why))
         });
         refused.collect()
     }
@@ -439,7 +457,7 @@ impl RunPlan {
 
     /// Returns the fault kinds that are requested or scheduled.
     pub(crate) fn fault_kinds(&self) -> BTreeSet<&str> {
-        let scheduled = self.schedule.iter().map(|injection| injection.fault.kind());
+        let scheduled = self.possible_faults().map(|fault| fault.kind());
         self.requested.iter().map(String::as_str).chain(scheduled).collect()
     }
 
@@ -457,6 +475,9 @@ impl RunPlan {
     ) {
         self.requested.retain(|kind| !kinds.contains_key(kind.as_str()));
         self.retain_injections(|injection| !kinds.contains_key(injection.fault.kind()));
+        if let Some(scenario) = &mut self.scenario {
+            scenario.prepared.retain(|fault| !kinds.contains_key(fault.kind()));
+        }
     }
 
     /// Returns this plan with another seed. The fault schedule stays; client operations and
@@ -472,7 +493,7 @@ impl RunPlan {
 
     /// Returns true if the schedule has a clock fault, so that nodes need adjustable clocks.
     pub(crate) fn has_clock_faults(&self) -> bool {
-        self.schedule.iter().any(|injection| injection.fault.mechanism() == FaultMechanism::Clocks)
+        self.possible_faults().any(|fault| fault.mechanism() == FaultMechanism::Clocks)
     }
 
     /// Instantiates the workload, which then generates the clients' operations.
@@ -670,6 +691,7 @@ impl RunPlan {
         self.validate_aimed_clients()?;
         self.validate_last_restart()?;
         self.validate_upgrade()?;
+        self.validate_scenario()?;
         self.validate_episodes()
     }
 }

@@ -27,6 +27,9 @@ impl RunPlan {
     /// Returns a plan that repeats the faults recorded in `history`: on the same nodes, at the same
     /// times or triggers, and in the same order. Faults that were never injected are omitted.
     pub fn replay(&self, history: &History) -> RunPlan {
+        if self.scenario.is_some() {
+            return self.clone();
+        }
         let timeline = history.timeline();
         let first_request_ns = || history.operations.iter().map(|it| it.invoked_ns).min();
         let began_ns =

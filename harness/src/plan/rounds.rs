@@ -36,7 +36,7 @@ impl SystemPlan {
 
 impl RunPlan {
     pub(crate) fn has_rounds(&self) -> bool {
-        self.schedule.iter().any(|injection| is_rounds(injection.fault.info()))
+        self.possible_faults().any(|fault| is_rounds(fault.info()))
     }
 
     /// Returns whether the store supports faults of this kind, and does not disclaim them.

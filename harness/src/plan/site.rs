@@ -156,7 +156,7 @@ impl RunPlan {
     /// Returns the sorted names of the scheduled faults that degrade network links, for example by
     /// delay or loss. Partitions are not included.
     fn link_fault_names(&self) -> Vec<&'static str> {
-        let bad = self.schedule.iter().map(|injection| injection.fault.info());
+        let bad = self.possible_faults().map(|fault| fault.info());
         let kinds: BTreeSet<&str> = sorting::collect_set(
             bad.filter(|info| info.mechanism == FaultMechanism::Links).map(|info| info.name),
         );

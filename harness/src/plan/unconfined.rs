@@ -38,7 +38,7 @@ impl RunPlan {
     /// Returns the kinds of the plan's faults that need the sandbox, each with the reason.
     pub(crate) fn faults_that_need_sandbox(&self) -> BTreeMap<String, String> {
         let mut unsupported = BTreeMap::new();
-        for fault in self.schedule.iter().map(|injection| &injection.fault) {
+        for fault in self.possible_faults() {
             let (family, options) = match fault.mechanism() {
                 FaultMechanism::Disks => ("disk faults", " --device /dev/fuse"),
                 FaultMechanism::Links if !is_relayable(fault) => ("faults of packets", TUN_DEVICE),
@@ -75,7 +75,7 @@ impl RunPlan {
                 .collect(),
             relays_others: has_drivers
                 || self.topology.is_some()
-                || self.schedule.iter().any(|injection| may_affect_clients(&injection.fault)),
+                || self.possible_faults().any(may_affect_clients),
             is_intercepting: !self.has_built_in_store(),
             localhost_ports,
             seed: self.network_seed(),

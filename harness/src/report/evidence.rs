@@ -18,6 +18,7 @@ use super::cause::ViolationDiagnosis;
 use super::client_limits::client_limit_hints;
 use super::content::setting::ConfigurationAdvice;
 use super::losses::{self};
+use super::notes::steps::describe_steps;
 use super::outages::Outages;
 use super::quotes::NodeQuotation;
 use super::{Report, ReportSections};
@@ -55,6 +56,8 @@ pub(super) struct ReportEvidence {
     pub(super) further_diagrams: Vec<(usize, String)>,
     /// Names the variant, the versions and the verified stages of an upgrade.
     pub(super) upgrade: Option<String>,
+    /// A row for each step of the scenario.
+    pub(super) steps: Vec<String>,
     pub(super) quotations: Vec<NodeQuotation>,
     pub(super) assertions: Vec<AssertionOutcome>,
     /// The rule and the time of each violation that a driver or a node reported itself.
@@ -109,7 +112,7 @@ impl ReportEvidence {
             setting: None,
             further_diagrams: Vec::new(),
             upgrade: describe_upgrade(history),
-
+            steps: describe_steps(history),
             quotations: Vec::new(),
             assertions: AssertionOutcome::from_history(history),
             // `check` runs after the damage, whose time it does not tell.

@@ -2,7 +2,7 @@
 //! cluster.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
@@ -17,6 +17,7 @@ use super::feeds::FeedTasks;
 use super::health;
 use super::leader_watch::LeaderWatch;
 use super::lifeline::RunStopReason;
+use super::load_pause::LoadPace;
 use super::metrics::MetricsCollector;
 use super::phases::{ClusterRun, ClusterSite};
 use super::serving::ServiceWatch;
@@ -38,6 +39,8 @@ pub(super) struct ActiveLoad<'a> {
     pub(super) dropped_keys: DroppedKeyWatch,
     /// `None` once they have been stopped.
     clients: Option<RunningLoad>,
+    /// The keys that the steps of a scenario may have written.
+    keys_of_steps: Mutex<BTreeSet<Arc<str>>>,
     leaders: Option<LeaderWatch>,
     metrics: MetricsCollector,
     /// The progress line, and the health checks of a load balancer.
@@ -68,6 +71,9 @@ impl ClusterRun {
         .await??;
 
         let activity = ClientActivity::new(pool.plan.workload.clients());
+        if pool.plan.scenario.is_some() {
+            activity.load_pause.set_pace(LoadPace::Off);
+        }
         let faults = self.create_fault_engine(&activity)?;
         let clients = self.start_clients(&activity);
         let mut background =
@@ -82,6 +88,7 @@ impl ClusterRun {
             service: ServiceWatch::start(pool, (cluster.system(), &serving), &activity),
             metrics: MetricsCollector::start(Arc::clone(cluster), is_cluster_file),
             clients: Some(clients),
+            keys_of_steps: Mutex::default(),
             activity,
             faults,
             drivers,
@@ -153,7 +160,18 @@ impl ActiveLoad<'_> {
         clients.stop();
         self.leaders = None;
         self.drivers.stop().await;
-        self.run.pool.join_load(clients).await
+        let mut keys = self.run.pool.join_load(clients).await;
+        keys.append(&mut self.keys_of_steps());
+        keys
+    }
+
+    fn keys_of_steps(&self) -> MutexGuard<'_, BTreeSet<Arc<str>>> {
+        self.keys_of_steps.lock().expect("no holder of this lock panics")
+    }
+
+    /// Makes the final reads cover these `keys` too.
+    pub(super) fn add_written_keys<'k>(&self, keys: impl Iterator<Item = &'k Arc<str>>) {
+        self.keys_of_steps().extend(keys.cloned());
     }
 
     /// Stops whatever still runs after the phases have `ended`, and returns how the run ends.

@@ -7,7 +7,7 @@ mod listing;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_checker::history::mark::HarnessEvent;
+use squall_checker::history::mark::{HarnessEvent, OperationId};
 use squall_workloads::ClientProblem;
 use squall_workloads::{
     ClientOutcome, OperationError, RequestGenerator, RequestResult, RequestStep, RetryPolicy,
@@ -51,6 +51,7 @@ pub struct ClientDriver {
     node: Arc<str>,
     /// The copy of the client program, and the process ID, of the last attempt.
     session: Option<(u64, u64)>,
+    last_operation: OperationId,
 }
 
 impl ClientDriver {
@@ -73,6 +74,7 @@ impl ClientDriver {
             retry_state,
             node,
             session: None,
+            last_operation: (0, 0),
         }
     }
 
@@ -106,8 +108,13 @@ impl ClientDriver {
     }
 
     /// Makes the client wait for `timeout` for each response, however long it may take to connect.
-    pub(super) fn with_response_timeout(self, timeout: Duration) -> ClientDriver {
-        ClientDriver { response_timeout: Some(timeout), ..self }
+    pub(super) fn set_response_timeout(&mut self, timeout: Duration) {
+        self.response_timeout = Some(timeout);
+    }
+
+    /// Returns the operation of the latest attempt that was recorded.
+    pub(super) fn last_operation(&self) -> OperationId {
+        self.last_operation
     }
 
     /// Returns the client's counters so far.
@@ -192,6 +199,7 @@ impl ClientDriver {
                 outcome = cut_body_outcome();
             }
             let operation = (self.retry_state.process(), pending.invoked_ns());
+            self.last_operation = operation;
             history.count_response(operation, request, &outcome, &raw);
             raw.response.inspect(|it| pending.save_response(self.client.node(), it.to_string()));
             if self.last_redirect().is_some() || matches!(outcome, ClientOutcome::Ok(_)) {

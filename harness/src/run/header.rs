@@ -48,7 +48,10 @@ pub(super) fn build_header(
     if plan.system.has_roles() {
         header.roles = plan.system.roles().iter().map(describe_role).collect();
     }
-    header.left_out.clone_from(unsupported_faults);
+    // A scenario is refused unless the machine has the faults that it is known to need.
+    if plan.scenario.is_none() {
+        header.left_out.clone_from(unsupported_faults);
+    }
     header
 }
 

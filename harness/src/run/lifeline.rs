@@ -1,9 +1,12 @@
 //! The stdin pipe from the parent process: a `stop` line requests an orderly shutdown, and EOF
-//! terminates the sandbox immediately.
+//! terminates the sandbox immediately. Other lines pass on the input of `--scenario -`.
 
 use std::io::BufRead;
 
 use tokio::sync::watch;
+
+use super::scenario::dialogue;
+use crate::host::sandbox::enter::{NO_MORE_STEPS, STEP_PREFIX};
 
 /// The reason for stopping a run early.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,7 +92,8 @@ pub(super) fn listen_to_parent(stop_signal: StopSignal) -> std::io::Result<()> {
         for line in std::io::stdin().lock().lines() {
             match line.as_deref() {
                 Ok("stop") => stop_signal.interrupt(),
-                Ok(_) => {}
+                Ok(NO_MORE_STEPS) => dialogue::submit(None),
+                Ok(line) => dialogue::submit(line.strip_prefix(STEP_PREFIX).map(str::to_owned)),
                 Err(_) => break,
             }
         }

@@ -1,12 +1,25 @@
-//! Pauses the load of a run, so that a checkpoint reads data that nobody changes, or that rounds
-//! decide what is written.
+//! Pauses the load of a run, so that a checkpoint reads data that nobody changes, or that rounds or
+//! the steps of a scenario decide what is written.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use squall_workloads::{StoreRequest, TransactionPurpose};
+use squall_workloads::{ClientMicroOp, StoreRequest, TransactionPurpose};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock, watch};
 
 use super::clients::wait_for_stop;
+
+/// How long a request that hangs holds up the next one, if the load sends one at a time.
+const TURN_MAX: Duration = Duration::from_millis(250);
+
+/// How many requests the load may have open.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum LoadPace {
+    Off,
+    OneAtATime,
+    #[default]
+    Full,
+}
 
 /// Every request of the load passes through this.
 #[derive(Default)]
@@ -15,6 +28,9 @@ pub(crate) struct LoadPause {
     /// Whoever pauses the load holds this exclusively. A request holds it only to pass.
     entrance: Arc<RwLock<()>>,
     paused: Mutex<Option<[HeldLoad; 2]>>,
+    pace: watch::Sender<LoadPace>,
+    /// The request that is next, if the load sends one at a time, holds this.
+    turn: tokio::sync::Mutex<()>,
 }
 
 /// The load resumes when this is dropped.
@@ -32,6 +48,15 @@ impl LoadPause {
         request: &StoreRequest,
         stop: &mut watch::Receiver<bool>,
     ) -> Option<RequestPermit> {
+        let is_slowed = *self.pace.borrow() != LoadPace::Full && !is_release(request);
+        let mut _turn = None;
+        if is_slowed {
+            tokio::select! {
+                biased;
+                () = wait_for_stop(stop) => return None,
+                turn = self.wait_for_turn() => _turn = turn,
+            }
+        }
         // Checkpoints read no queues or locks, and a paused holder of a lock could lose its lease.
         if matches!(request, StoreRequest::Transaction(it) if *it.purpose() == TransactionPurpose::Alone)
         {
@@ -48,6 +73,25 @@ impl LoadPause {
         }
     }
 
+    async fn wait_for_turn(&self) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+        let pace = *self.pace.subscribe().wait_for(|pace| *pace != LoadPace::Off).await.ok()?;
+        if pace == LoadPace::Full {
+            return None;
+        }
+        let turn = self.turn.lock().await;
+        let _ = tokio::time::timeout(TURN_MAX, self.wait_until_idle()).await;
+        Some(turn)
+    }
+
+    pub(super) fn set_pace(&self, pace: LoadPace) {
+        self.pace.send_replace(pace);
+    }
+
+    /// Waits for the requests in flight.
+    pub(super) async fn wait_until_idle(&self) {
+        drop(self.in_flight.write().await);
+    }
+
     /// Holds back new requests.
     pub(super) async fn hold(&self) -> HeldLoad {
         Arc::clone(&self.entrance).write_owned().await
@@ -62,4 +106,9 @@ impl LoadPause {
     pub(super) fn end(&self) {
         *self.paused.lock().expect("no holder of this lock panics") = None;
     }
+}
+
+/// A holder of a lock that had to wait could lose its lease.
+fn is_release(request: &StoreRequest) -> bool {
+    matches!(request, StoreRequest::Transaction(it) if matches!(it.micro_ops(), [ClientMicroOp::Release { .. }]))
 }

@@ -41,6 +41,7 @@ mod phases;
 pub(crate) mod record;
 mod recovery;
 mod relay_watch;
+pub(crate) mod scenario;
 mod services;
 mod serving;
 pub(crate) mod sim;

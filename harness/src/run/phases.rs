@@ -94,12 +94,15 @@ impl ClusterRun {
         load.began + planned_end.elapsed()
     }
 
-    /// Runs the fault schedule, or the upgrade that contains it.
+    /// Runs the fault schedule, the upgrade that contains it, or the scenario that replaces it.
     async fn inject_faults(&self, load: &ActiveLoad<'_>, origin: Instant) -> PhaseResult {
         self.pool.enter_phase(RunPhase::Storm);
         let phase = async {
             match &self.pool.plan.upgrade {
                 Some(upgrade) => self.run_upgrade(upgrade, load).await,
+                None if self.pool.plan.scenario.is_some() => {
+                    Box::pin(self.run_scenario(load)).await
+                }
                 None => self.run_schedule(load, origin).await,
             }
         };
@@ -117,6 +120,7 @@ impl ClusterRun {
             self.spare_unhealthy_cluster();
         } else {
             load.faults.run_schedule(plan, origin, end).await?;
+            load.faults.record_missed_triggers(plan);
         }
         sleep_until(end).await;
         Ok(())
@@ -129,7 +133,7 @@ impl ClusterRun {
         }
         let heal = async {
             load.faults.heal_all().await?;
-            if self.pool.plan.schedule.is_empty() {
+            if self.pool.plan.possible_faults().next().is_none() {
                 Ok(())
             } else {
                 load.faults.check_no_leftovers().await

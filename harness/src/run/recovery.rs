@@ -101,8 +101,12 @@ impl<'a> RecoveryNeeds<'a> {
         let n_required = OPERATIONS_MIN as u64 + u64::from(plan.workload.clients());
         let is_reachable =
             per_second.saturating_mul(plan.timing.extra_warm_up_max_ms()) >= n_required * 1_000;
-        // A script has a fixed number of operations.
-        if plan.script.is_empty() && plan.system.has_client() && is_reachable {
+        // A script has a fixed number of operations, and a scenario needs no minimum.
+        if plan.script.is_empty()
+            && plan.scenario.is_none()
+            && plan.system.has_client()
+            && is_reachable
+        {
             self.n_succeeded = n_before + n_required;
         }
         self
@@ -112,6 +116,11 @@ impl<'a> RecoveryNeeds<'a> {
     pub(super) fn evidence_after_faults(self, plan: &RunPlan) -> Self {
         if !plan.script.is_empty() {
             return RecoveryNeeds { needs_whole_script: plan.repeats_history, ..self };
+        }
+        if plan.scenario.is_some() && plan.system.has_client() {
+            // Each workload gets its turn.
+            let n_succeeded = self.activity.n_succeeded() + u64::from(plan.workload.clients());
+            return RecoveryNeeds { n_succeeded, ..self.write_since(Instant::now()) };
         }
         if !plan.has_faults() {
             return self.enough_operations(plan, 0);

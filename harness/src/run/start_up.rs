@@ -115,7 +115,7 @@ impl ClusterRun {
             ))
             .await?;
         let plan = &self.pool.plan;
-        if plan.needs_disks() || plan.schedule.iter().any(|it| is_wipe(it.fault.info())) {
+        if plan.needs_disks() || plan.possible_faults().any(|it| is_wipe(it.info())) {
             let places = (&self.dir, &started.volumes);
             let capture =
                 FileBaseline::hash_current_files(&self.cluster, places, plan.needs_disks());

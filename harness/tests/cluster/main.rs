@@ -67,6 +67,7 @@ mod sandbox;
 mod sandbox_fidelity;
 mod saved_histories;
 mod scale_out;
+mod scenarios;
 mod secrets;
 mod serving;
 mod settings;

@@ -16,6 +16,7 @@ use crate::driver_events::{AssertionReport, DriverExit};
 use crate::responses::ResponseForm;
 use crate::rounds::RoundRecord;
 use crate::rule::Rule;
+use crate::steps::StepRecord;
 
 /// Identifies a client operation by its process and the time of its invocation.
 pub type OperationId = (u64, u64);
@@ -180,6 +181,15 @@ pub enum HarnessEvent {
     PlannedOperations(Vec<Value>),
     /// A fault of an episode became due. The value is its entry in the plan.
     EpisodeStep(Value),
+    /// A step of a scenario has ended.
+    Step(StepRecord),
+    /// The trigger of a fault that the plan requires has never fired.
+    MissedTrigger {
+        /// The injection's number in the schedule.
+        fault: u64,
+        /// The event that it waited for.
+        trigger: String,
+    },
     /// The clients did not get to the end of their script.
     #[serde(with = "flag")]
     UnfinishedScript,

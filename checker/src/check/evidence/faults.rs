@@ -75,8 +75,12 @@ pub(super) fn check_fault_effects(context: &EvidenceCheckInputs<'_>, evidence: &
             "keep the node's files in its working directory or in `$TMPDIR`",
         );
     }
-    for kind in &header.requested {
-        check_fault_kind_was_injected(kind, timeline, evidence);
+    // A scenario names each step that was not done.
+    if !context.has_scenario {
+        check_triggers_fired(context, evidence);
+        for kind in &header.requested {
+            check_fault_kind_was_injected(kind, timeline, evidence);
+        }
     }
     check_translated_faults(context, evidence);
     check_disk_fault_coverage(timeline, evidence);
@@ -96,6 +100,7 @@ pub(super) fn check_fault_effects(context: &EvidenceCheckInputs<'_>, evidence: &
     }
     // The clients of a script are idle whenever the recorded ones were.
     if super::load::n_scripted_requests(header).is_none()
+        && !context.has_scenario
         && idle::clients_idle_during_faults(header, history, timeline)
     {
         evidence.record_missing_essential_evidence(
@@ -104,7 +109,9 @@ pub(super) fn check_fault_effects(context: &EvidenceCheckInputs<'_>, evidence: &
             "use a shorter `--operation-timeout` or a longer `--fault-for`",
         );
     }
-    if let Some(message) = rare_states::warn_if_no_retry_succeeded(header, timeline) {
+    if !context.has_scenario
+        && let Some(message) = rare_states::warn_if_no_retry_succeeded(header, timeline)
+    {
         evidence.record_missing_essential_evidence(
             message,
             "use faults that interrupt operations, such as `--faults kill`, or turn retries off \
@@ -117,6 +124,18 @@ pub(super) fn check_fault_effects(context: &EvidenceCheckInputs<'_>, evidence: &
                 format!("the store rejected the request made by {}: {reason}", injection.name()),
                 "this fault combines a request to the store with a network partition, and only \
                  the partition was tested",
+            );
+        }
+    }
+}
+
+fn check_triggers_fired(context: &EvidenceCheckInputs<'_>, evidence: &mut RunEvidence) {
+    for (_, event) in context.history.events() {
+        if let HarnessEvent::MissedTrigger { fault, trigger } = event {
+            let trigger = crate::escape::printable(trigger, RESPONSE_CHARS_MAX);
+            evidence.record_missing_essential_evidence(
+                format!("the trigger of fault {fault} ({trigger}) never fired"),
+                "change its `when`, lengthen `timing.storm_ms`, or write a scenario",
             );
         }
     }

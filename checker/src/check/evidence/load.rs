@@ -106,6 +106,10 @@ pub(super) fn check_operation_counts(
     if let Some(n_scripted) = n_scripted_requests(context.header) {
         return check_script(context, n_scripted, evidence);
     }
+    if context.has_scenario {
+        verified_last_heal_ns(context.timeline, evidence);
+        return;
+    }
     let required = min_conclusive_operations(context.header);
     let mut require =
         |when: &str, if_unanswered: Option<&str>, is_in_time: &dyn Fn(&Operation) -> bool| {

@@ -31,7 +31,7 @@ pub use self::leader_claims::leader_claims;
 use self::leader_faults::LeaderFaultCount;
 pub use self::leaders::FailoverCount;
 pub use self::load::OPERATIONS_MIN;
-use super::fault_notes;
+use super::{fault_notes, scenario};
 
 use crate::finding::{Rule, RuleFinding, vacuous_finding};
 use crate::history::History;
@@ -93,6 +93,8 @@ struct EvidenceCheckInputs<'a> {
     /// The objects that each operation reads and changes, in history order.
     accesses: Vec<ReadWriteSet<'a>>,
     workloads: WorkloadTable<'a>,
+    /// Whether the steps of a scenario say what the run is to test.
+    has_scenario: bool,
 }
 
 impl EvidenceCheckInputs<'_> {
@@ -116,7 +118,9 @@ impl RunEvidence {
             header.filter(|header| header.has_nodes_or_faults() || timeline.end.is_some())?;
         let workloads = WorkloadTable::from_history(history);
         let accesses = history.operations.iter().map(|it| workloads.object_access(it)).collect();
-        let context = EvidenceCheckInputs { header, history, timeline, accesses, workloads };
+        let has_scenario = scenario::has_scenario(history);
+        let context =
+            EvidenceCheckInputs { header, history, timeline, accesses, workloads, has_scenario };
         let mut evidence = RunEvidence::default();
         // Failed fault commands and stages come first, because they cause the other gaps.
         faults::check_fault_commands(&context, &mut evidence);
@@ -130,11 +134,18 @@ impl RunEvidence {
         }
         drivers::check_driver_activity(&context, &mut evidence);
         faults::check_fault_effects(&context, &mut evidence);
+        let n_gaps = evidence.gaps.len();
         leaders::check_failover(&context, &mut evidence);
         faults::check_opening_was_reached(&context, &mut evidence);
         faults::check_faults_reach_roles(&context, &mut evidence);
-        faults::find_spared_nodes(&context, &mut evidence);
         load::check_concurrency(&context, &mut evidence);
+        if has_scenario {
+            // The author has chosen what to test, so only the counts of these checks matter.
+            evidence.gaps.truncate(n_gaps);
+            evidence.has_missed_failover = false;
+        } else {
+            faults::find_spared_nodes(&context, &mut evidence);
+        }
         Some(evidence)
     }
 

@@ -362,6 +362,7 @@ fn parse_size(text: &str) -> Result<u64, String> {
 /// program under test, checks that it can be used with each of `systems`.
 fn args_shared_by_all_runs(systems: &[String], args: &FuzzArgs) -> Result<Vec<String>> {
     let mut shared = RunOptions::parse_for_job(&args.with)?;
+    shared.refuse_scenario()?;
     if let Some(system) = &shared.test.system {
         return Err(usage(format!("`{system}` is not an option"), "name the systems before `--`"));
     }

@@ -49,7 +49,7 @@ impl AllowArgs {
             // Squall's own probes need one more.
             connections: plan.workload.clients() + 1,
             operations: u64::from(plan.workload.total_rate()) * plan.timing.total_ms() / 1_000,
-            has_faults: !plan.schedule.is_empty(),
+            has_faults: plan.has_faults(),
             allowed: self.allow.clone(),
         };
         let first = workload_requirements(plan, plan.workload.component_workloads()[0]);

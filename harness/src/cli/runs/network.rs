@@ -107,7 +107,7 @@ pub(in crate::cli) fn adapt_replay_to_host(
     let mut adapted = original.plan.clone();
     adapted.kill_where_power_is_unsupported(&lacking);
     let source = FaultRequestSource::Plan("-".as_ref());
-    source.unsupported_error(&adapted.fault_kinds(), &lacking).map_or(Ok(()), Err)?;
+    source.refusal(&adapted, &lacking).map_or(Ok(()), Err)?;
     original
         .omissions
         .essential
@@ -159,7 +159,7 @@ where
     {
         return switch().map(|()| Some(NetworkSelection::for_switch_network()));
     }
-    if plan.has_rounds() {
+    if plan.prefers_switch() {
         let Err(no_switch) = switch() else {
             return Ok(Some(NetworkSelection::for_switch_network()));
         };

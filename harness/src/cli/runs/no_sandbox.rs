@@ -82,7 +82,7 @@ pub(in crate::cli) fn check_options(planner: &Planner, plan: &RunPlan) -> Result
         let mut adapted = plan.clone();
         let unsupported = plan.faults_that_need_sandbox();
         adapted.kill_where_power_is_unsupported(&unsupported);
-        source.unsupported_error(&adapted.fault_kinds(), &unsupported).map_or(Ok(()), Err)?;
+        source.refusal(&adapted, &unsupported).map_or(Ok(()), Err)?;
     }
     plan.why_sandbox_is_needed().map_or(Ok(()), |why| Err(usage(why, "")))
 }

@@ -40,6 +40,7 @@ use crate::results::results_error_to_anyhow;
 use crate::results::versioned_json;
 use crate::results::{CheckInput, RunDirectory};
 use crate::run::record::seal;
+use crate::run::scenario::dialogue;
 use crate::stores::program::{ListeningProcess, PROGRAM_FORMAT, SERVING_FORMAT, TestedProgram};
 use crate::support::codec;
 use crate::support::command_line::TypedArguments;
@@ -201,7 +202,11 @@ fn print_plan_notes(planner: &Planner, plan: &RunPlan) {
 
 /// Executes and checks one or more runs, and returns the exit code.
 pub(in crate::cli) fn run_test(args: &RunArgs) -> Result<u8> {
-    args.json.apply()?;
+    if args.options.reads_steps_from_input() {
+        JsonArgs::apply_as_lines()?;
+    } else {
+        args.json.apply()?;
+    }
     if args.supervised {
         enter::die_with_parent()?;
     }
@@ -240,6 +245,9 @@ pub(in crate::cli) fn run_test(args: &RunArgs) -> Result<u8> {
         stdout::print_note(&format!("seed {}", first.seed));
         planner.print_notes(&first);
         print_plan_warnings(&first);
+        if first.reads_steps_from_input() {
+            dialogue::read_input(dialogue::submit)?;
+        }
         let keeps_data = (args.keep_data || args.remove_data).then_some(args.keep_data);
         return live::run_live(first, (&args.out, keeps_data), &args.allow, &|dir| {
             dir.save_typed_arguments(&args.typed_arguments());
@@ -388,7 +396,7 @@ fn execute_run(
     let mut adapted = plan.clone();
     adapted.kill_where_power_is_unsupported(&provided.left_out);
     let source = args.fault_selection(planner);
-    let mut refusal = source.unsupported_error(&adapted.fault_kinds(), &provided.left_out);
+    let mut refusal = source.refusal(&adapted, &provided.left_out);
     for kind in planner.overlapping_kinds() {
         if let Some(why) = provided.left_out.get(kind)
             && (!args.supervised || args.require_operations)
@@ -402,7 +410,8 @@ fn execute_run(
         return Err(refusal);
     }
     // The summary lists what a default run could not test.
-    if stdout::is_verbose() || !planner.is_default_run_of_built_in_store() {
+    let is_default = planner.is_default_run_of_built_in_store() || plan.scenario.is_some();
+    if stdout::is_verbose() || !is_default {
         print_unsupported_faults(&provided.left_out);
     }
     let orders = SandboxArgs {
@@ -429,6 +438,9 @@ fn execute_run(
     } else {
         SandboxHandle::launch(&root, &orders, hold::print_node_shell_commands)?
     };
+    if plan.reads_steps_from_input() {
+        dialogue::read_input(guardian.step_sender()?)?;
+    }
     let doctor = (!args.only_record).then(spawn_host_diagnostics).flatten();
     let default_program =
         (program.is_none() && !args.only_record).then(|| identify_program_in_background(plan));
@@ -602,6 +614,7 @@ fn child_run_spec(plan: &RunPlan, args: &RunArgs, planner: &Planner) -> ChildRun
     let mut options = RunOptions { test: PlanArgs::default(), ..planner.options.clone() };
     let asked = options.plan.take().is_none().then(|| format!("--asked={}", planner.faults_spec()));
     (options.mode.runs, options.mode.keep_going) = (None, false);
+    options.scenario = None;
     let keeps_data = args.keep_data.then(|| "--keep-data".to_owned());
     let live = args.allow.live_run_args(args.live).into_iter().chain(keeps_data);
     let typed = format!("--typed={}", codec::to_json(&args.typed_arguments()));

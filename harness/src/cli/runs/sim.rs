@@ -145,8 +145,8 @@ impl SimPlanSource<'_> {
                 ),
             )),
             SimPlanSource::Generated(args) => {
-                if let Some(refusal) = FaultRequestSource::Flag(args.faults_spec())
-                    .unsupported_error(&first_plan.fault_kinds(), &refusals)
+                if let Some(refusal) =
+                    FaultRequestSource::Flag(args.faults_spec()).refusal(first_plan, &refusals)
                 {
                     return Err(refusal);
                 }

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use anyhow::Error;
 
+use crate::plan::RunPlan;
 use crate::plan::schedule::aim::split_aim;
 use crate::support::exit::usage;
 
@@ -20,9 +21,21 @@ pub(in crate::cli) enum FaultRequestSource<'a> {
 }
 
 impl FaultRequestSource<'_> {
-    /// Returns the error that prevents a run with these fault `kinds`, or `None` if it may proceed.
-    /// `unsupported` maps each kind that the machine lacks to the reason.
-    pub(in crate::cli) fn unsupported_error(
+    /// Returns the error that prevents a run of `plan`, or `None` if it may proceed. `unsupported` maps
+    /// each kind of fault that the machine lacks to the reason.
+    pub(in crate::cli) fn refusal(
+        &self,
+        plan: &RunPlan,
+        unsupported: &BTreeMap<String, String>,
+    ) -> Option<Error> {
+        if plan.scenario.is_none() {
+            return self.unsupported_error(&plan.fault_kinds(), unsupported);
+        }
+        let (kind, why) = plan.requested.iter().find_map(|kind| unsupported.get_key_value(kind))?;
+        Some(usage(format!("the scenario needs the fault `{kind}`: {why}"), ""))
+    }
+
+    fn unsupported_error(
         &self,
         kinds: &BTreeSet<&str>,
         unsupported: &BTreeMap<String, String>,

@@ -4,10 +4,11 @@
 //! the child of that is PID 1. They communicate over stdin and stdout. The parent writes `go` once
 //! IDs are mapped and `stop` on Ctrl-C; EOF means that it has died. The intermediate process writes
 //! `unshared` or `refused`. PID 1 writes `held …` when it has frozen the nodes, and an error
-//! message if it fails.
+//! message if it fails. With `--scenario -`, the parent also writes `step …` and `no more steps`, and
+//! PID 1 writes `answer …`.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -23,6 +24,8 @@ use super::mounts::{self, MountTreeSpec};
 use super::unconfined::UnconfinedRole;
 use crate::host::image::id_map::IdSubstitutes;
 use crate::host::supervise::{ChildExit, SignalReceiver, spawn_unblocked};
+use crate::support::codec;
+use crate::support::console::json_output;
 
 /// The namespaces of a sandbox, apart from its user namespace.
 pub(super) const NAMESPACES: CloneFlags = CloneFlags::CLONE_NEWNS
@@ -34,9 +37,17 @@ pub(super) const NAMESPACES: CloneFlags = CloneFlags::CLONE_NEWNS
 /// Prefix of the line with which the sandbox reports frozen nodes.
 const HELD_PREFIX: &str = "held ";
 
-/// Maximum number of bytes read from the sandbox's stdout. Little is expected there: a final error
-/// message, and notices that nodes were frozen for inspection.
-const OUTPUT_BYTES_MAX: u64 = 1 << 20;
+/// Prefix of a line that passes a step of a scenario to the sandbox.
+pub(crate) const STEP_PREFIX: &str = "step ";
+
+/// The line that follows the last step.
+pub(crate) const NO_MORE_STEPS: &str = "no more steps";
+
+/// Prefix of the line with which the sandbox answers a step.
+const ANSWER_PREFIX: &str = "answer ";
+
+/// Maximum length of a line on the sandbox's stdout. An answer may have all that a request read.
+const LINE_BYTES_MAX: u64 = 64 << 20;
 
 /// Options for the process inside the sandbox that are not part of the plan
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -132,6 +143,19 @@ impl SandboxHandle {
         Ok(SandboxHandle { child, lifeline, listener, signals })
     }
 
+    /// Returns a function that passes a step of a scenario, or the end of the steps, to the sandbox.
+    ///
+    /// # Errors
+    /// If no file descriptor is left.
+    pub(crate) fn step_sender(&self) -> Result<impl FnMut(Option<String>) + use<>> {
+        let mut pipe = fs::File::from(self.lifeline.as_fd().try_clone_to_owned()?);
+        Ok(move |step: Option<String>| {
+            let line = step.map_or(NO_MORE_STEPS.to_owned(), |step| format!("{STEP_PREFIX}{step}"));
+            // A broken pipe means that the run has ended.
+            let _ = pipe.write_all(format!("{line}\n").as_bytes());
+        })
+    }
+
     /// Waits for the sandbox to exit. The first SIGINT, SIGTERM or SIGHUP requests a stop, and the
     /// second kills it.
     ///
@@ -151,12 +175,18 @@ impl SandboxHandle {
 
 /// Reads the sandbox's stdout until EOF, and returns its final error message, or an empty string if
 /// there is none. Calls `on_nodes_frozen` for each notice that nodes were frozen for inspection.
-fn read_sandbox_output(output: BufReader<ChildStdout>, on_nodes_frozen: impl Fn(&str)) -> String {
+fn read_sandbox_output(
+    mut output: BufReader<ChildStdout>,
+    on_nodes_frozen: impl Fn(&str),
+) -> String {
     let mut last_message = String::new();
-    for line in output.take(OUTPUT_BYTES_MAX).lines().map_while(Result::ok) {
-        match line.strip_prefix(HELD_PREFIX) {
-            Some(held) => on_nodes_frozen(held),
-            None => last_message = line,
+    while let Ok(Some(line)) = codec::read_line(&mut output, LINE_BYTES_MAX) {
+        if let Some(held) = line.strip_prefix(HELD_PREFIX) {
+            on_nodes_frozen(held.trim_end());
+        } else if let Some(answer) = line.strip_prefix(ANSWER_PREFIX) {
+            json_output::print_line(answer.trim_end());
+        } else {
+            last_message = line;
         }
     }
     last_message.trim().to_owned()
@@ -325,6 +355,11 @@ pub(crate) fn report_fatal_error(message: &str) {
 pub(crate) fn report_frozen_nodes(description: &str) {
     // If the parent is gone, this process is about to be killed anyway.
     let _ = send_to_parent(&format!("{HELD_PREFIX}{description}"));
+}
+
+/// Sends the answer to a step of a scenario to the parent process.
+pub(crate) fn report_answer(json: &str) {
+    let _ = send_to_parent(&format!("{ANSWER_PREFIX}{json}"));
 }
 
 /// Initialises the sandbox's PID 1 (`squall __inside`) before it starts any thread. Sets the parent

@@ -286,9 +286,9 @@ pub(crate) fn write_replay_plan(run_dir: &RunDirectory, history: &History) {
     else {
         return;
     };
-    let planned_system = plan.system.clone();
+    let planned = plan.clone();
     plan.adopt_findings_of(history);
-    if plan.system != planned_system
+    if plan != planned
         && let Err(error) = files::replace(&run_dir.plan(), plan.to_json())
     {
         tracing::warn!(%error, "cannot update plan.json");

@@ -65,6 +65,9 @@ pub(crate) struct GateCheck {
     /// Plan file or run directory whose plan is repeated. `run` may then name the cluster file.
     #[serde(default)]
     pub(crate) plan: Option<PathBuf>,
+    /// File with the steps that each run takes.
+    #[serde(default)]
+    pub(crate) scenario: Option<PathBuf>,
     /// Values for the settings of the cluster file.
     #[serde(default, alias = "set", deserialize_with = "deserialize_settings")]
     pub(crate) settings: ChosenSettings,
@@ -285,6 +288,7 @@ impl GateCheck {
                     .into(),
             );
         }
+        self.scenario.iter().try_for_each(|path| require_file(path))?;
         let old = self
             .against
             .as_ref()
@@ -294,13 +298,22 @@ impl GateCheck {
         }
         match self.plan_file() {
             Some(plan) => self.validate_saved_plan(&plan).map_err(|why| format!("`plan`: {why:#}")),
-            None if self.run.is_empty() => Err("either `run` or `plan` is required".into()),
+            None if self.run.is_empty() && self.scenario.is_none() => {
+                Err("either `run` or `plan` is required".into())
+            }
             None if matches!(self.run.split_whitespace().next(), Some("squall" | "run")) => {
                 Err("`run` must begin with the name of the store; remove the leading `squall run`"
                     .into())
             }
             None => self.validate_run().map_err(|error| {
                 let error = format!("{error:#}");
+                if self
+                    .scenario
+                    .as_ref()
+                    .is_some_and(|it| error.starts_with(&*it.to_string_lossy()))
+                {
+                    return error;
+                }
                 format!("`run`: {}", error.split("; choose from").next().unwrap_or(&error))
             }),
         }

@@ -27,6 +27,7 @@ impl GateFile {
         let files = programs.chain(self.checks.iter().filter_map(|check| check.squall.clone()));
         let mut runs: Vec<RunOptions> = runs.collect();
         runs.dedup();
+        let files = files.chain(runs.iter().filter_map(|run| run.scenario.clone()));
         JobIdentity::new(&format!("{self:?}"), &runs, files.collect())
     }
 }
@@ -41,6 +42,7 @@ impl GateCheck {
             }
             options.plan = Some(plan);
         }
+        options.scenario = self.scenario.clone().or(options.scenario);
         options.test.set.extend(self.settings.clone());
         Ok(options)
     }
@@ -98,7 +100,7 @@ impl GateCheck {
             // The printed command must have the gate's faults too.
             let has_other_default =
                 run.planner().is_ok_and(|it| it.is_default_run_of_built_in_store());
-            if has_other_default || self.needs_single_faults(&run) {
+            if run.scenario.is_none() && (has_other_default || self.needs_single_faults(&run)) {
                 run.test.faults = Some(DEFAULT.into());
             }
         }
@@ -128,7 +130,8 @@ impl GateCheck {
         n_runs: u32,
         took_effect: Option<&dyn Fn(&str) -> bool>,
     ) -> Option<String> {
-        let is_limited = self.needs_single_faults(&self.written_options().ok()?);
+        let written = self.written_options().ok().filter(|it| it.scenario.is_none())?;
+        let is_limited = self.needs_single_faults(&written);
         let why = "limits on outages and latency assume single faults; add a check without limits";
         let planner = self.run_options(seed, TestedVersion::New).planner().ok()?;
         let plans = self.plan.is_none().then(|| planner.first_plans(seed, n_runs))?;

@@ -75,7 +75,7 @@ struct ReplayBuilder<'a> {
 impl<'a> ReplayBuilder<'a> {
     /// Repeats the faults that Squall injected. A run that got to none keeps its schedule.
     fn with_own_faults(&mut self, mut plan: RunPlan) -> RunPlan {
-        if plan.schedule.is_empty() {
+        if plan.schedule.is_empty() && plan.scenario.is_none() {
             let unread = plan.infer_schedule(self.history, &self.timeline);
             self.omissions
                 .essential
@@ -115,6 +115,10 @@ impl<'a> ReplayBuilder<'a> {
             return Ok(plan);
         }
         self.note_unused(&FAULT_OPTIONS, "`--faults` is not given");
+        if let Some(scenario) = stored.as_ref().and_then(|it| it.scenario.as_ref()) {
+            let plan = plan.with_scenario(scenario.lines.clone());
+            return plan.map_err(|why| usage(format!("the run's scenario: {why}"), ""));
+        }
         plan.schedule.clear();
         if self.timeline.injections.is_empty() {
             if nemesis.count() == 0 && self.history.header.is_none() {

@@ -5,7 +5,7 @@ pub(crate) mod levels;
 pub(crate) mod location;
 pub(crate) mod omissions;
 pub(crate) mod original;
-mod overrides;
+pub(super) mod overrides;
 pub(crate) mod tally;
 mod translate;
 mod triggered;

@@ -41,15 +41,16 @@ const RUN_OPTIONS: [&str; 8] = [
     "--program",
 ];
 
-pub(super) struct ReplayOverrides {
+pub(in crate::jobs) struct ReplayOverrides {
     pub(super) given: RunOptions,
     /// The names of the given options, and any system.
     names: Vec<String>,
 }
 
 impl ReplayOverrides {
-    pub(super) fn parse(args: &[String]) -> Result<ReplayOverrides> {
+    pub(in crate::jobs) fn parse(args: &[String]) -> Result<ReplayOverrides> {
         let given = RunOptions::parse_for_job(args)?;
+        given.refuse_scenario()?;
         let names = given
             .to_args()
             .iter()
@@ -75,7 +76,11 @@ impl ReplayOverrides {
     }
 
     /// Returns the given options with the history's system and seed, and with no faults by default.
-    pub(super) fn merge(&self, history: &History, stored: Option<&RunPlan>) -> Result<RunOptions> {
+    pub(in crate::jobs) fn merge(
+        &self,
+        history: &History,
+        stored: Option<&RunPlan>,
+    ) -> Result<RunOptions> {
         let header = history.header.as_ref();
         let mut merged = self.given.clone();
         if let Some(header) = header.filter(|_| merged.test.system.is_none()) {
@@ -136,7 +141,7 @@ fn with_recorded_choices(
 }
 
 /// Returns a sentence for each setting of the `recorded` system that has another value in `replayed`.
-pub(super) fn describe_changed_settings(
+pub(in crate::jobs) fn describe_changed_settings(
     recorded: &SystemPlan,
     replayed: &SystemPlan,
 ) -> Vec<String> {

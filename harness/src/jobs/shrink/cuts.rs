@@ -46,6 +46,8 @@ pub(crate) enum PlanReduction {
     Fault { kind: String, id: u64 },
     /// Removes one round from a bout.
     Round { id: u64, number: u32 },
+    /// Removes the step on this line of a scenario.
+    Step { line: u32, text: String },
     /// Removes one workload from a mix.
     Workload(String),
     /// Reduces the cluster to this many nodes.
@@ -78,6 +80,7 @@ impl fmt::Display for PlanReduction {
             PlanReduction::Round { id, number } => {
                 write!(formatter, "round {number} of fault {id}")
             }
+            PlanReduction::Step { text, .. } => write!(formatter, "the step `{text}`"),
             PlanReduction::Workload(label) => write!(formatter, "the workload {label}"),
             PlanReduction::Nodes(nodes) => write!(formatter, "all but {nodes} nodes"),
             PlanReduction::Clients(clients) => write!(formatter, "all but {clients} clients"),
@@ -151,6 +154,11 @@ pub(crate) fn candidate_reductions(
     let options = plan.workload.options();
     all.extend(early_end_reduction(plan, hint));
     all.extend(round_reductions(plan));
+    let steps = plan.scenario_steps().unwrap_or_default().into_iter();
+    // Without an earlier step, even a correct store might break an expectation.
+    if steps.clone().all(|it| !it.text.split(' ').any(|word| word == "expect")) {
+        all.extend(steps.map(|it| PlanReduction::Step { line: it.line, text: it.text }));
+    }
     if let RunWorkload::Mixed(mixed) = &plan.workload {
         all.extend(mixed.labels().map(PlanReduction::Workload));
     }
@@ -269,6 +277,11 @@ fn apply_reduction(plan: &RunPlan, reduction: &PlanReduction) -> Option<RunPlan>
             let Fault::Rounds(bout) = &mut injection.fault else { return None };
             bout.play.retain(|it| it != number);
         }
+        PlanReduction::Step { line, .. } => {
+            let mut lines = plan.scenario.as_ref()?.lines.clone();
+            lines.get_mut(*line as usize - 1)?.clear();
+            return plan.with_scenario(lines).ok();
+        }
         PlanReduction::Workload(label) => {
             let RunWorkload::Mixed(mixed) = &plan.workload else { return None };
             plan.workload = mixed.without_workload(label, plan.seed)?;
@@ -295,7 +308,7 @@ fn apply_reduction(plan: &RunPlan, reduction: &PlanReduction) -> Option<RunPlan>
         }
         PlanReduction::LeadIn => remove_delay_before_first_fault(&mut plan)?,
     }
-    let is_left = |kind: &String| plan.schedule.iter().any(|it| it.fault.kind() == kind);
+    let is_left = |kind: &String| plan.possible_faults().any(|it| it.kind() == kind);
     plan.requested = plan.requested.iter().filter(|kind| is_left(kind)).cloned().collect();
     // Without its script, the plan would generate other operations.
     let has_lost_script = had_script && plan.script.is_empty();

@@ -1,5 +1,7 @@
 //! Drives the shrink search with real or simulated runs, within a budget of time and runs.
 
+mod scenarios;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -78,6 +80,8 @@ pub(crate) struct ShrinkResult {
     pub(crate) state: ShrinkState,
     /// Path of the minimised plan.
     pub(crate) file: PathBuf,
+    /// Path of the scenario, if `state` has one.
+    pub(crate) scenario_file: PathBuf,
     /// Directory of the last run that reproduced the violation.
     pub(crate) example: Option<RunDirectory>,
     /// Arguments of `squall run` that select the program under test; empty for the default program.
@@ -140,6 +144,7 @@ pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
     Ok(ShrinkResult {
         plan,
         file: session.store.plan_path(),
+        scenario_file: session.store.scenario_path(),
         example: session.store.last_failing_run(),
         run_args: options.run_args.clone(),
         simulated: options.simulated,
@@ -264,13 +269,17 @@ impl ShrinkSession<'_> {
         if before.hits == 0 || self.is_interrupted() {
             return Ok(plan);
         }
-        if !self.store.state.finished {
+        let is_new = !self.store.state.finished;
+        if is_new {
             let hint = self.store.state.clue.clone();
             let (finished, smaller) = shrink_plan(plan, hint, (before.hits, before.runs), self)?;
             plan = smaller;
             self.store.state.finished = finished;
             self.store.state.after = ReproductionRate::default();
             self.store.save_state()?;
+        }
+        if is_new || self.store.state.scenario.is_none() {
+            self.try_scenarios(&plan)?;
         }
         let last = FINAL_RUNS * self.run_limit_factor;
         while !self.is_interrupted() && self.store.state.after.runs < last {

@@ -9,6 +9,7 @@ mod cuts;
 mod execute;
 mod hint;
 pub(crate) mod report;
+mod scenario;
 mod search;
 mod store;
 #[cfg(test)]

@@ -2,16 +2,18 @@
 
 use std::path::Path;
 
+use serde_json::Map;
 use squall_checker::verdict::Verdict;
-
 use squall_nemeses::Fault;
 
 use crate::jobs::drive::JobStop;
 use crate::jobs::shrink::ShrinkResult;
+use crate::jobs::shrink::store::FoundScenario;
 use crate::plan::{FaultInjection, RunPlan};
 use crate::report::result_summary::{ResultSummary, SummaryLength, SummaryLine};
 use crate::support::command_line::SquallCommand;
 use crate::support::console::formatting::{escape_text, plural};
+use crate::support::statistics::wilson_interval;
 
 /// Renders the minimised plan, its reproduction rate and the locations of the result files.
 pub(crate) fn render_text(outcome: &ShrinkResult, dir: &Path) -> String {
@@ -59,6 +61,10 @@ pub(crate) fn render_text(outcome: &ShrinkResult, dir: &Path) -> String {
 
 /// Describes the size of a plan, such as `1 fault, 3 nodes and 5 clients, lasting 3.0 s`.
 pub(crate) fn describe_size(plan: &RunPlan) -> String {
+    if let Ok(steps @ [_, ..]) = plan.scenario_steps().as_deref() {
+        let steps = plural(steps.len() as u64, "step");
+        return format!("{steps} on {}", plural(plan.system.nodes().into(), "node"));
+    }
     let faults = plural(plan.schedule.len() as u64, "fault");
     let nodes = plural(plan.system.nodes().into(), "node");
     let clients = plural(plan.workload.clients().into(), "client");
@@ -99,6 +105,30 @@ fn result_lines(outcome: &ShrinkResult) -> Vec<String> {
     lines.extend(state.unreported.iter().map(|violation| {
         format!("the example's report shows another violation, and not this one: {violation}")
     }));
+    lines.extend(state.scenario.iter().flat_map(|it| scenario_lines(outcome, it)));
+    lines
+}
+
+/// Returns the lines that show a scenario, its rate, and the check of a gate that keeps it.
+fn scenario_lines(outcome: &ShrinkResult, scenario: &FoundScenario) -> Vec<String> {
+    let FoundScenario { lines: steps, rate, run } = scenario;
+    let file = outcome.scenario_file.display();
+    let mut lines = vec![format!("the scenario {file} reproduced it in {}:", rate.describe())];
+    lines.extend(steps.iter().map(|step| format!("    {step}")));
+    let name = outcome.state.target().key.to_string();
+    let mut check = Map::from_iter([("name".to_owned(), name.into())]);
+    match run {
+        Some(run) => check.insert("run".into(), run.as_str().into()),
+        None => check.insert("plan".into(), outcome.file.display().to_string().into()),
+    };
+    check.insert("scenario".into(), file.to_string().into());
+    // The lower end of the interval gives the gate enough runs even if these were lucky.
+    let (lowest, _) = wilson_interval(rate.hits, rate.runs);
+    check.insert("rate".into(), ((lowest * 100.0).floor().max(1.0) / 100.0).into());
+    lines.push("to keep it as a regression test, add this check to a gate file:".into());
+    lines.push("    [[check]]".into());
+    let fields = ["name", "run", "plan", "scenario", "rate"].into_iter();
+    lines.extend(fields.filter_map(|field| Some(format!("    {field} = {}", check.get(field)?))));
     lines
 }
 

@@ -27,6 +27,8 @@ use crate::support::statistics::wilson_interval;
 const STATE: &str = "shrink.json";
 /// File with the smallest failing plan so far.
 pub(crate) const PLAN: &str = "plan.toml";
+/// File with the scenario that reproduces the violation, if there is one.
+const SCENARIO: &str = "scenario.txt";
 /// Directory of the last run that reproduced the violation.
 pub(crate) const EXAMPLE: &str = "example";
 /// Directory for violations other than the one being shrunk. It keeps the first run of each.
@@ -60,6 +62,15 @@ pub(crate) struct UnrelatedViolationRecord {
     pub(crate) seen: u32,
     /// Directory of the first such run, relative to the shrink directory.
     pub(crate) folder: Option<String>,
+}
+
+/// A scenario that reproduces the violation.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FoundScenario {
+    pub(crate) lines: Vec<String>,
+    pub(crate) rate: ReproductionRate,
+    /// The arguments of `squall run` that go with it; `None` if it needs the smallest plan.
+    pub(crate) run: Option<String>,
 }
 
 /// The contents of `shrink.json`.
@@ -97,6 +108,8 @@ pub(crate) struct ShrinkState {
     /// counted together.
     #[serde(default)]
     pub(crate) witnesses: BTreeMap<String, u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) scenario: Option<FoundScenario>,
 }
 
 /// The directory and saved state of a shrink.
@@ -138,7 +151,7 @@ impl ShrinkStore {
         run: &str,
         target: &TargetFailure,
     ) -> Result<(ShrinkStore, Option<RunPlan>)> {
-        let names = [STATE, PLAN, EXAMPLE, OTHERS, STEPS, RUNNING];
+        let names = [STATE, PLAN, SCENARIO, EXAMPLE, OTHERS, STEPS, RUNNING];
         let folder = OutputFolder::for_job(root, "--to", &names)?;
         let new = ShrinkState {
             squall_shrink: 1,
@@ -182,6 +195,17 @@ impl ShrinkStore {
     /// Returns the path of the smallest plan.
     pub(crate) fn plan_path(&self) -> PathBuf {
         self.folder.root().join(PLAN)
+    }
+
+    pub(crate) fn scenario_path(&self) -> PathBuf {
+        self.folder.root().join(SCENARIO)
+    }
+
+    pub(crate) fn save_scenario(&mut self, scenario: FoundScenario) -> Result<()> {
+        let failure = printable(&self.state.target().key.to_string(), 300);
+        self.folder.write(SCENARIO, &format!("# {failure}\n{}\n", scenario.lines.join("\n")))?;
+        self.state.scenario = Some(scenario);
+        self.save_state()
     }
 
     /// Returns the directory of the last run that reproduced the violation, if any.

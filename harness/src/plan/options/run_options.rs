@@ -22,6 +22,10 @@ use crate::support::exit::usage;
 use crate::support::parse::duration::format_time_ms;
 use crate::support::spelling::did_you_mean;
 
+/// The options that make no sense with `--scenario`.
+pub(super) const SCENARIO_CONFLICTS: [&str; 7] =
+    ["time", "overlap", "fault_every", "fault_for", "fault_intensity", "upgrade_from", "exact"];
+
 /// The options that describe a run.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Args)]
 pub(crate) struct RunOptions {
@@ -35,6 +39,13 @@ pub(crate) struct RunOptions {
     #[arg(long, value_name = "FILE", conflicts_with_all = plan_argument_ids().skip(1))]
     #[serde(serialize_with = "write_path")]
     pub(crate) plan: Option<PathBuf>,
+
+    /// Take the steps in this file, such as `write x 1 at leader as L` and `isolate L`, instead of
+    /// random faults (docs/scenarios.md). `-` reads one step at a time from standard input, and
+    /// answers each with a line of JSON
+    #[arg(long, value_name = "FILE", conflicts_with_all = SCENARIO_CONFLICTS)]
+    #[serde(serialize_with = "write_path")]
+    pub(crate) scenario: Option<PathBuf>,
 
     #[command(flatten)]
     #[serde(flatten)]
@@ -101,6 +112,7 @@ impl RunOptions {
         let options = RunOptions::parse(args)?;
         let own = RunOptions {
             plan: options.plan.clone(),
+            scenario: options.scenario.clone().filter(|path| path == Path::new("-")),
             mode: options.mode.clone(),
             ..RunOptions::default()
         };
@@ -154,6 +166,22 @@ impl RunOptions {
         args.collect()
     }
 
+    /// Returns whether the steps of a scenario come from standard input.
+    pub(crate) fn reads_steps_from_input(&self) -> bool {
+        self.scenario.as_deref() == Some(Path::new("-"))
+    }
+
+    /// Refuses `--scenario` for a command that chooses the faults itself.
+    pub(crate) fn refuse_scenario(&self) -> Result<()> {
+        match self.scenario {
+            Some(_) => Err(usage(
+                "this command takes no `--scenario`",
+                "use `squall run`, or a check of a gate",
+            )),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the `--program` among `args`, as a list of at most one argument.
     pub(crate) fn program_in(args: &[String]) -> Vec<String> {
         let program = RunOptions::parse(args).unwrap_or_default().program;
@@ -167,6 +195,17 @@ impl RunOptions {
             (
                 self.test.topology.refines_layout() && !merged.test.topology.has_layout(),
                 "--cidr, --spines and --latency need `--topology`",
+            ),
+            (
+                self.reads_steps_from_input()
+                    && (mode.runs.is_some() || self.plan == self.scenario),
+                "--scenario - uses standard input for one run, so it excludes `--runs` and `--plan -`",
+            ),
+            (
+                self.scenario.is_some()
+                    && !self.reads_steps_from_input()
+                    && self.test.faults.is_some(),
+                "the steps of `--scenario` name the faults; remove `--faults`",
             ),
             (mode.keep_going && merged_mode.runs.is_none(), "--keep-going needs `--runs`"),
             (

@@ -16,7 +16,7 @@ use crate::support::codec;
 use crate::support::spelling::{did_you_mean, near_miss};
 
 /// Options that a file must not set, because they decide what a run reads, writes or disturbs.
-const COMMAND_LINE_ONLY: [&str; 3] = ["live", "out", "plan"];
+const COMMAND_LINE_ONLY: [&str; 4] = ["live", "out", "plan", "scenario"];
 
 /// The names that `--help` gives to values that may be paths.
 const PATH_VALUE_NAMES: [&str; 3] = ["FILE", "PATH", "SHAPE"];
@@ -24,7 +24,11 @@ const PATH_VALUE_NAMES: [&str; 3] = ["FILE", "PATH", "SHAPE"];
 /// Returns the options that `[usual]` may set, each with the name of its field.
 fn options_by_field() -> Vec<(String, Arg)> {
     let field = |it: &Arg| Some((it.get_long()?.replace('-', "_"), it.clone()));
-    definition().get_arguments().filter_map(field).filter(|(field, _)| field != "plan").collect()
+    definition()
+        .get_arguments()
+        .filter_map(field)
+        .filter(|(field, _)| !COMMAND_LINE_ONLY.contains(&&**field))
+        .collect()
 }
 
 /// Returns whether `[usual]` has a field of this name.

@@ -210,7 +210,7 @@ fn switch_ms(system: &SystemPlan) -> u64 {
 impl RunPlan {
     /// Returns whether anything disturbs the store.
     pub(crate) fn has_faults(&self) -> bool {
-        !self.schedule.is_empty() || self.upgrade.is_some()
+        self.possible_faults().next().is_some() || self.upgrade.is_some()
     }
 
     pub(super) fn crashes_first_start(&self) -> bool {
@@ -221,7 +221,7 @@ impl RunPlan {
     /// Returns the expected duration of the load.
     pub(crate) fn expected_ms(&self) -> u64 {
         let stages_ms = self.upgrade.as_ref().map(|it| it.expected_ms(switch_ms(&self.system)));
-        self.timing.total_ms() + stages_ms.unwrap_or(0)
+        self.timing.total_ms() + stages_ms.unwrap_or(0) + self.scenario_expected_ms()
     }
 
     /// Returns how long the upgrade waits for a write while one node is down.

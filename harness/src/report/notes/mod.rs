@@ -12,4 +12,5 @@ pub(super) mod sandbox_notes;
 pub(super) mod scope;
 pub(super) mod service_notes;
 pub(super) mod stack_traces;
+pub(super) mod steps;
 pub(crate) mod strict_disk_rules;

@@ -1,6 +1,7 @@
 //! Says what a valid run did not test. A verdict covers only what happened in the run.
 
 use squall_checker::check::evidence::RunEvidence;
+use squall_checker::check::recorded_steps;
 use squall_checker::history::History;
 use squall_checker::history::mark::HarnessEvent;
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
@@ -35,6 +36,9 @@ pub(in crate::report) fn find_untested(
     evidence: &RunEvidence,
     faults: &[FaultStats],
 ) -> Vec<String> {
+    if recorded_steps(history).next().is_some() {
+        return vec!["anything but these steps".into()];
+    }
     let n_nodes = history.header.as_ref().map_or(0, |it| it.nodes.len());
     let lacks =
         |family: &str| !faults.iter().any(|it| it.bit && families_of(&it.kind).contains(&family));

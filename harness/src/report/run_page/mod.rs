@@ -53,12 +53,14 @@ pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) ->
     let packed = axis.as_mut().map(TimeAxis::encode_operations_and_layout);
     let messages = spacetime::violation_figure(&report.judgement.findings);
     let title = format!("{}: {}", summary.verdict, inputs.named);
+    let steps = &report.evidence.steps;
     let mut sections = [
         (
             explanation::section_title(summary.verdict),
             "why",
             explanation::render_section(report, inputs, &summary),
         ),
+        ("Scenario", "scenario", html! { @if !steps.is_empty() { pre { (steps.join("\n")) } } }),
         ("Damage", "damage", damage_section(&summary)),
         (
             "What the nodes said",

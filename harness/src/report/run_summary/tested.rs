@@ -40,7 +40,9 @@ pub(super) fn describe_test(report: &Report) -> Vec<SummaryLine> {
     if header.is_some() || !report.numbers.faults.is_empty() {
         facts.push(truncate_chars(&describe_faults(report), LIMITS.line_chars));
     }
-    SummaryLine::new(truncate_chars(&system, LIMITS.line_chars)).followed_by(facts)
+    let mut lines = SummaryLine::new(truncate_chars(&system, LIMITS.line_chars)).followed_by(facts);
+    lines.extend(report.evidence.steps.iter().map(SummaryLine::evidence_row));
+    lines
 }
 
 /// Names the parts of a mixed workload, unless they are all of one kind.

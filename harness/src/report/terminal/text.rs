@@ -90,7 +90,9 @@ fn opening_lines(report: &Report, limits: &TextReportLimits) -> Vec<SummaryLine>
         facts.push(truncate_chars(&faults, limits.line_chars));
     }
     let run = truncate_chars(&describe_run(header, &report.numbers), limits.line_chars);
-    SummaryLine::new(run).followed_by(facts)
+    let mut lines = SummaryLine::new(run).followed_by(facts);
+    lines.extend(report.evidence.steps.iter().map(SummaryLine::evidence_row));
+    lines
 }
 
 /// Names the roles, the upgrade and the program that the user chose, as far as the run has them.

@@ -63,6 +63,8 @@ impl ClientPool {
         for skipped in self.skipped_workloads.get().into_iter().flatten() {
             groups.retain(|group| group.workload != *skipped as usize);
         }
+        // A scenario starts its clients as it needs them.
+        groups.retain(|group| group.request != AimedRequest::Step);
         for group in groups {
             if group.request == AimedRequest::Round {
                 let stop = stop.subscribe();

@@ -142,9 +142,10 @@ impl ClientPool {
             let driver = |number: u32| {
                 let client = connect(system, &nodes, activity, number, node);
                 let index = self.index_among_all_clients(number);
-                let driver =
+                let mut driver =
                     ClientDriver::new(client, self.history.clone(), index, settings.clone());
-                (number, driver.with_response_timeout(timeout))
+                driver.set_response_timeout(timeout);
+                (number, driver)
             };
             DriverStack::new(numbers.by_ref().take(size as usize).map(driver).collect())
         };

@@ -142,7 +142,7 @@ impl FaultCues {
 
 /// Returns the `members` that `fault` leaves running, but paused or unable to exchange messages with
 /// a majority.
-pub(super) fn stranded_nodes(fault: &ResolvedFault, members: &[String]) -> Vec<String> {
+pub(in crate::run) fn stranded_nodes(fault: &ResolvedFault, members: &[String]) -> Vec<String> {
     let cuts = &fault.state.cuts;
     let is_cut_off = |node: &String| {
         let is_cut = |other: &&String| {

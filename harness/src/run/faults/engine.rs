@@ -1,12 +1,13 @@
 //! Executes the fault schedule, running each fault from its scheduled time to its heal.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
+use squall_checker::history::mark::HarnessEvent;
 use squall_nemeses::{ActiveFaults, DesiredState, Fault, FaultMechanism};
 use tokio::sync::{Mutex, MutexGuard, RwLock};
 use tokio::task::JoinSet;
@@ -64,7 +65,17 @@ pub(crate) struct FaultEngine {
     takes_turns: bool,
     n_active_faults: AtomicU64,
     next_unused_id: AtomicU64,
+    outcomes: std::sync::Mutex<InjectionLog>,
     pub(super) history: RecorderHandle,
+}
+
+/// What has become of the injections so far, by their ids.
+#[derive(Default)]
+pub(super) struct InjectionLog {
+    /// Why each was skipped or had no effect.
+    pub(super) failures: BTreeMap<u64, String>,
+    /// Those whose trigger has fired.
+    pub(super) triggered: BTreeSet<u64>,
 }
 
 impl FaultEngine {
@@ -110,8 +121,30 @@ impl FaultEngine {
             targets,
             n_active_faults: AtomicU64::new(0),
             next_unused_id: AtomicU64::new(plan.unused_fault_id()),
+            outcomes: std::sync::Mutex::default(),
             history,
         })
+    }
+
+    pub(super) fn outcomes(&self) -> std::sync::MutexGuard<'_, InjectionLog> {
+        self.outcomes.lock().expect("no holder of this lock panics")
+    }
+
+    /// Returns why the injection `id` was skipped or had no effect, if that is so.
+    pub(super) fn failure_of(&self, id: u64) -> Option<String> {
+        self.outcomes().failures.get(&id).cloned()
+    }
+
+    /// Records each trigger of the schedule that had to fire, and has not.
+    pub(crate) fn record_missed_triggers(&self, plan: &RunPlan) {
+        for injection in plan.schedule.iter().filter(|it| it.must_fire) {
+            if let Some(when) = &injection.when
+                && !self.outcomes().triggered.contains(&injection.id)
+            {
+                let trigger = when.to_string();
+                self.history.record(HarnessEvent::MissedTrigger { fault: injection.id, trigger });
+            }
+        }
     }
 
     /// Executes the whole schedule, from the start of the load to the end of the fault phase.
@@ -304,8 +337,13 @@ impl FaultEngine {
                 };
                 let mut pulses = match injection.fault.duty_cycle() {
                     Some(pulse) => Some(
-                        self.toggle_fault_until(injection.id, &resolved.state, pulse, until)
-                            .await?,
+                        self.toggle_fault_until(
+                            injection.id,
+                            &resolved.state,
+                            pulse,
+                            tokio::time::sleep_until(until),
+                        )
+                        .await?,
                     ),
                     None => None,
                 };

@@ -53,6 +53,9 @@ impl FaultEngine {
         let (id, kind) = (injection.id, injection.fault.kind());
         let mechanism = self.injector_for(&injection.fault)?;
         record_stage(&self.history, id, kind, StageEvent::Asked(&injection.fault));
+        if event.is_some() {
+            self.outcomes().triggered.insert(id);
+        }
         if injection.scope().first_field().is_some() {
             self.history.record(HarnessEvent::FaultScope { id, scope: injection.scope() });
         }
@@ -141,6 +144,10 @@ impl FaultEngine {
             _ => verification.saw_nothing().then_some("the probe had nothing to measure"),
         };
         drop(fault);
+        if !verification.is_ok() {
+            let why = failure.unwrap_or("the fault had no effect, according to its probe");
+            self.outcomes().failures.insert(id, why.to_owned());
+        }
         if let Some(failure) = failure
             && let Some(when) = self.recent_faults.describe_disturbance(id, requested_at)
         {
@@ -198,6 +205,7 @@ impl FaultEngine {
         outcome: InjectionOutcome,
     ) -> InjectionOutcome {
         info!(why = reason, "skipped");
+        self.outcomes().failures.insert(injection.id, reason.clone());
         record_stage(
             &self.history,
             injection.id,

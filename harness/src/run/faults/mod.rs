@@ -10,6 +10,7 @@
 //! - [`episodes`]: starts and ends faults on the progress of other faults and of the store
 //! - [`crash_series`]: runs the crashes at crash points, one at a time
 //! - [`rounds`]: plays a bout of rounds, in which one bare majority after another can talk
+//! - [`hold`]: keeps a fault of a scenario active until a later step heals it
 //! - [`depose`]: deposes the leader after the final reads
 //! - [`restarts`]: stops, starts and crashes the nodes of an upgrade
 //! - [`triggers`]: events that faults wait for
@@ -36,6 +37,7 @@ mod engine;
 mod episodes;
 pub(super) mod groups;
 mod heal;
+mod hold;
 mod inject;
 mod interference;
 pub(crate) mod mechanism;
@@ -57,6 +59,7 @@ use anyhow::{Result, anyhow, bail};
 use crate::support::tasks;
 
 pub(crate) use self::engine::FaultEngine;
+pub(super) use self::hold::HeldFault;
 pub(crate) use self::targets::ELECTION_TIMEOUT;
 
 /// Runs blocking work outside the async worker threads, turning a panic into an error.

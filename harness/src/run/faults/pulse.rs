@@ -10,7 +10,7 @@ use anyhow::Result;
 use serde::Serialize;
 use squall_checker::history::mark::HarnessEvent;
 use squall_nemeses::{DesiredState, DutyCycle};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{sleep, timeout};
 
 use super::engine::FaultEngine;
 use crate::stores::cluster_file::CustomFaultStep;
@@ -25,22 +25,23 @@ pub(super) struct PulseCounts {
 }
 
 impl FaultEngine {
-    /// Toggles a just-injected fault off and on until the time `until`, or until it is healed.
+    /// Toggles a just-injected fault off and on until `over` completes, or until it is healed.
     pub(super) async fn toggle_fault_until(
         &self,
         fault_id: u64,
         state: &DesiredState,
         duty_cycle: DutyCycle,
-        until: Instant,
+        over: impl Future<Output = ()>,
     ) -> Result<PulseCounts> {
         let mut pulses = PulseCounts { came: 1, bit: 1 };
+        let mut over = pin!(over);
         loop {
-            if !sleep_within_deadline(duty_cycle.on_ms, until).await
+            if !sleep_unless(duty_cycle.on_ms, &mut over).await
                 || self.apply_new_fault_state(fault_id, DesiredState::default()).await?.is_none()
             {
                 return Ok(pulses);
             }
-            if !sleep_within_deadline(duty_cycle.off_ms, until).await {
+            if !sleep_unless(duty_cycle.off_ms, &mut over).await {
                 return Ok(pulses);
             }
             let Some(took_effect) = self.apply_new_fault_state(fault_id, state.clone()).await?
@@ -105,9 +106,7 @@ impl FaultEngine {
     }
 }
 
-/// Sleeps for `ms`, but not past `deadline`. Returns `false` if the deadline came first.
-async fn sleep_within_deadline(ms: u64, deadline: Instant) -> bool {
-    let end = Instant::now() + Duration::from_millis(ms);
-    sleep_until(end.min(deadline)).await;
-    end < deadline
+/// Sleeps for `ms`. Returns `false` if `over` completes first.
+async fn sleep_unless(ms: u64, over: impl Future<Output = ()>) -> bool {
+    timeout(Duration::from_millis(ms), over).await.is_err()
 }

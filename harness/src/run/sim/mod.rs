@@ -148,6 +148,7 @@ pub(crate) fn ensure_plan_can_be_simulated(plan: &RunPlan) -> Result<(), String>
         (plan.pcap, "packet capture"),
         (plan.has_episodes(), "episodes"),
         (plan.upgrade.is_some(), "upgrades"),
+        (plan.scenario.is_some(), "scenarios"),
     ];
     if !is_supported_system(plan.system.name()) {
         return Err(unsupported_system_message(plan.system.name()));

@@ -1,7 +1,8 @@
 //! Implements `--json`: standard output is exactly one JSON document, however the command ends.
 //!
 //! The real standard output is put aside, and descriptor 1 becomes a copy of standard error. Neither
-//! Squall nor a child process can then print anything beside the document.
+//! Squall nor a child process can then print anything beside the document. With `--scenario -`, the
+//! answers to the steps precede it, and it takes one line like them.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -18,6 +19,7 @@ use crate::support::server_url::connection_strings::hide_typed_passwords;
 
 static REAL_STDOUT: OnceLock<File> = OnceLock::new();
 static DOCUMENT: Mutex<Option<String>> = Mutex::new(None);
+static IS_IN_LINES: AtomicBool = AtomicBool::new(false);
 static IS_PRINTED: AtomicBool = AtomicBool::new(false);
 
 /// The `--json` option, shared by several commands.
@@ -29,6 +31,12 @@ pub(crate) struct JsonArgs {
 }
 
 impl JsonArgs {
+    /// Reserves standard output for lines of JSON, of which the document is the last.
+    pub(crate) fn apply_as_lines() -> Result<()> {
+        IS_IN_LINES.store(true, Ordering::Relaxed);
+        JsonArgs { json: true }.apply()
+    }
+
     /// Reserves standard output for the document, if the option is given.
     #[allow(unsafe_code, reason = "sigaction(2) has no safe wrapper")]
     pub(crate) fn apply(&self) -> Result<()> {
@@ -75,6 +83,18 @@ fn print_once(document: &str) -> io::Result<()> {
     }
 }
 
+/// Returns whether this process has reserved its standard output.
+pub(crate) fn is_reserved() -> bool {
+    REAL_STDOUT.get().is_some()
+}
+
+/// Prints a line before the document. If its reader has gone, the input ends too.
+pub(crate) fn print_line(json: &str) {
+    if let Some(mut stdout) = REAL_STDOUT.get() {
+        let _ = stdout.write_all(format!("{json}\n").as_bytes());
+    }
+}
+
 fn lock_document() -> MutexGuard<'static, Option<String>> {
     DOCUMENT.lock().expect("no holder of this lock panics")
 }
@@ -102,7 +122,11 @@ pub(crate) fn finish(code: u8, error: Option<String>) {
     if REAL_STDOUT.get().is_some() {
         // A signal must not cut the document short.
         let _ = SigSet::all().thread_block();
-        let document = lock_document().take().unwrap_or_else(|| exit_document(code, error));
+        let mut document = lock_document().take().unwrap_or_else(|| exit_document(code, error));
+        if IS_IN_LINES.load(Ordering::Relaxed) {
+            // A string in JSON has no line break.
+            document = document.lines().map(str::trim_start).collect();
+        }
         crate::support::console::stdout::keep_error(print_once(&format!(
             "{}\n",
             document.trim_end()

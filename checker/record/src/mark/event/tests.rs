@@ -28,6 +28,9 @@ upgrade {"event":"outage","node":"n1","role":"","was_leader":true,"served_ms":nu
 planned-faults [{"id":1}]
 planned-operations [{"client":0}]
 episode-step {"id":1}
+step {"line":2,"step":"kill L","nodes":["n1"],"error":"why"}
+step {"line":3,"step":"read x expect 1 or refused","nodes":["n2"],"response":{"result":"refused","value":null,"message":"no","is_answer":true,"operation":[1,20]},"expected":[{"value":1},{"outcome":"refused"}]}
+missed-trigger {"fault":1,"trigger":"an fsync"}
 unfinished-script true
 left-out-workload {"workload":"queue","reason":"why"}
 fault-scope {"id":3,"role":"db","cut_from":["proxy"]}

@@ -326,6 +326,9 @@ impl Planner {
 
     /// Prints the notes that the user should see before `plan` and any further `--runs` start.
     pub(crate) fn print_notes(&self, plan: &RunPlan) {
+        if plan.scenario.is_some() {
+            return;
+        }
         self.print_expected_duration(plan);
         if self.options.plan.is_none() {
             self.warn_about_limited_rate();

@@ -1,6 +1,6 @@
 //! Merges the options of a run field by field, and knows which built-in systems take each option.
 
-use crate::plan::options::run_options::RunOptions;
+use crate::plan::options::run_options::{RunOptions, SCENARIO_CONFLICTS};
 
 /// One field of [`RunOptions`].
 struct OptionField {
@@ -35,7 +35,7 @@ const FIELDS: &[OptionField] = fields! {
         test.rate, test.keys_at_once, test.ops_per_key, test.lasting_keys, test.reads, test.cas,
         test.deletes, test.retry, test.operation_timeout, test.bind, test.nodes, test.set,
         test.promises, test.spares, test.topology.topology, test.topology.cidr,
-        test.topology.spines, test.topology.latency, test.topology.lb, test.topology.overlay, plan,
+        test.topology.spines, test.topology.latency, test.topology.lb, test.topology.overlay, plan, scenario,
         upgrade.upgrade_from, upgrade.upgrade_variant, program.program, mode.runs, mode.keep_going, mode.stop_on_violation,
         mode.hold, mode.verbose, mode.exact;
     ["quorum"]: test.n, test.r, test.w, test.no_write_back, test.versions, test.clock_offset,
@@ -56,6 +56,7 @@ impl OptionField {
     fn excludes(&self, other: &OptionField) -> bool {
         match self.id() {
             "exact" => ["runs", "stop_on_violation", "upgrade_from", "pcap"].contains(&other.id()),
+            "scenario" => SCENARIO_CONFLICTS.contains(&other.id()),
             "plan" if ["system", "set", "promises"].contains(&other.id()) => false,
             id => id == "plan" && other.path.starts_with(".test."),
         }

@@ -11,9 +11,10 @@ use super::checkout::CheckoutSearch;
 use super::cluster_file::locate_in_usual_table;
 use super::faults::FaultChoice;
 use super::nodes::{PeerKnowledge, size_by_observation};
-use super::{PlanArgs, read_plan};
+use super::{PlanArgs, read_plan, read_text};
 use crate::plan::options::run_options::RunOptions;
 use crate::plan::options::usual::usual_options;
+use crate::plan::scenario::without_comment;
 use crate::plan::schedule::outage::excessive_quorum_loss_ms;
 use crate::plan::schedule::profiles;
 use crate::plan::upgrade::generate::UpgradedStore;
@@ -53,6 +54,8 @@ pub(crate) struct Planner {
     pub(super) fault_choice: FaultChoice,
     /// The plan of `--plan`.
     saved: Option<RunPlan>,
+    /// The lines of `--scenario FILE`.
+    scenario_lines: Option<Vec<String>>,
     pub(super) scope: UsualScope,
     pub(super) peers: PeerKnowledge,
 }
@@ -133,6 +136,12 @@ impl Planner {
         if options.upgrade.is_undisturbed() && given.test.named_faults().is_none() {
             options.test.clear_faults();
         }
+        if given.scenario.is_some() {
+            options.test.faults = Some(given.test.faults.clone().unwrap_or("none".into()));
+        }
+        if given.reads_steps_from_input() {
+            options.mode.runs = None;
+        }
         let fault_choice = FaultChoice::new(given, &options, &store);
         let mut planner = Planner {
             given: given.clone(),
@@ -142,6 +151,7 @@ impl Planner {
             layout,
             fault_choice,
             saved,
+            scenario_lines: read_scenario(given)?,
             scope,
             peers,
         };
@@ -185,7 +195,14 @@ impl Planner {
     /// A usage error if the options are inconsistent.
     pub(crate) fn plan(&self, seed: u64) -> Result<RunPlan> {
         let plan = self.saved.clone().map_or_else(|| Ok(self.choose(seed)?.0), Ok);
-        plan.map_err(|error| locate_in_usual_table(error, self.system_name()))
+        let plan = plan.map_err(|error| locate_in_usual_table(error, self.system_name()))?;
+        match (&self.given.scenario, &self.scenario_lines) {
+            (Some(path), Some(lines)) => plan
+                .with_scenario(lines.clone())
+                .map_err(|why| usage(format!("{}: {why}", path.display()), "")),
+            (Some(_), None) => Ok(plan.with_steps_from_input()),
+            (None, _) => Ok(plan),
+        }
     }
 
     /// Returns the plan for `seed`. An upgrade needs the versions of both programs, so this may
@@ -315,6 +332,19 @@ impl Planner {
         let default_ms = RunTiming::default().operation_timeout_ms;
         RunTiming::from_total(total_ms, self.operation_timeout.unwrap_or(default_ms))
     }
+}
+
+/// Returns the lines of the scenario that `options` name, unless they come from standard input.
+fn read_scenario(options: &RunOptions) -> Result<Option<Vec<String>>> {
+    /// Maximum size of the file.
+    const BYTES_MAX: u64 = 1 << 20;
+    let Some(path) = &options.scenario else { return Ok(None) };
+    if options.reads_steps_from_input() {
+        return Ok(None);
+    }
+    let text = read_text(path, BYTES_MAX)
+        .map_err(|why| usage(format!("{}: {why}", path.display()), ""))?;
+    Ok(Some(text.lines().map(|line| without_comment(line).to_owned()).collect()))
 }
 
 impl RunOptions {

@@ -1,0 +1,344 @@
+//! Arranges the faults and requests of a failed run as the lines of a scenario.
+
+use std::collections::BTreeMap;
+
+use squall_checker::check::evidence::leader_claims;
+use squall_checker::history::History;
+use squall_checker::history::mark::RunPhase;
+use squall_nemeses::Fault;
+
+use super::events::{RecordedFault, RecordedRequest, recorded_faults, recorded_requests};
+use super::text::{FaultPhrase, RequestWriter, fault_phrases};
+use crate::plan::replay::NS_PER_MS;
+use crate::plan::{RunPlan, RunWorkload, node_names};
+use crate::support::parse::duration::format_time_ms;
+
+/// Steps take some time themselves, so a shorter pause is left out.
+const PAUSE_MS_MIN: u64 = 150;
+const PAUSE_MS_MAX: u64 = 10_000;
+
+/// The time for which the workload runs if the run had no fault.
+const CALM_MS: u64 = 3_000;
+
+/// How closely a scenario follows the run.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct DraftStyle {
+    pub(super) has_requests: bool,
+    pub(super) has_pauses: bool,
+    pub(super) has_workload: bool,
+    /// Whether it names the same nodes, rather than nodes in the same state.
+    pub(super) has_fixed_nodes: bool,
+}
+
+/// What a scenario can take from a failed run.
+pub(super) struct RunRecords<'a> {
+    plan: &'a RunPlan,
+    history: &'a History,
+    nodes: Vec<String>,
+    faults: Vec<RecordedFault>,
+    requests: Vec<RecordedRequest>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Moment {
+    Heal(usize),
+    Fault(usize),
+    Request(usize),
+}
+
+impl<'a> RunRecords<'a> {
+    pub(super) fn read(
+        plan: &'a RunPlan,
+        history: &'a History,
+        counterexample: &str,
+    ) -> Option<Self> {
+        let faults = recorded_faults(history)?;
+        let mut requests = recorded_requests(counterexample);
+        // Every scenario ends with the final reads.
+        let final_ns = history.timeline().phase_began_ns(RunPhase::Final).unwrap_or(u64::MAX);
+        requests.retain(|it| it.began_ns < final_ns);
+        Some(RunRecords { plan, history, nodes: node_names(plan.system.nodes()), faults, requests })
+    }
+
+    pub(super) fn has_requests(&self) -> bool {
+        !self.requests.is_empty()
+    }
+
+    /// Returns the node that has claimed the leadership last, of those that claim it at `time_ns`.
+    fn leader_at(&self, time_ns: u64) -> Option<&'a str> {
+        let mut claiming = Vec::new();
+        for (_, claim) in leader_claims(self.history).into_iter().take_while(|it| it.0 <= time_ns) {
+            claiming.retain(|node| *node != claim.node);
+            claiming.extend(claim.leads.then_some(claim.node));
+        }
+        claiming.pop()
+    }
+
+    fn moments(&self, style: DraftStyle) -> Vec<(u64, Moment)> {
+        let mut moments = Vec::new();
+        for (index, fault) in self.faults.iter().enumerate() {
+            moments.push((fault.began_ns, Moment::Fault(index)));
+            if !fault.fault.is_momentary() && !matches!(fault.fault, Fault::Rounds(_)) {
+                moments.push((fault.ended_ns, Moment::Heal(index)));
+            }
+        }
+        if style.has_requests {
+            let requests = self.requests.iter().enumerate();
+            moments.extend(requests.map(|(index, it)| (it.began_ns, Moment::Request(index))));
+        }
+        moments.sort();
+        moments
+    }
+
+    fn nodes_of(&self, moment: Moment) -> Vec<String> {
+        match moment {
+            Moment::Request(index) => Vec::from_iter(self.requests[index].node.clone()),
+            Moment::Heal(_) => Vec::new(),
+            Moment::Fault(index) => {
+                let phrases = fault_phrases(&self.faults[index], &self.nodes).into_iter();
+                phrases
+                    .flat_map(|it| {
+                        it.targets.into_iter().chain(it.peers.into_iter().flat_map(|it| it.1))
+                    })
+                    .collect()
+            }
+        }
+    }
+
+    /// Returns the lines of a scenario, or `None` if it cannot have one of the requests.
+    pub(super) fn draft(&self, style: DraftStyle) -> Option<Vec<String>> {
+        let mut draft = Draft {
+            records: self,
+            style,
+            moments: self.moments(style),
+            position: 0,
+            lines: Vec::new(),
+            names: BTreeMap::new(),
+            n_names: 0,
+            named_leader: None,
+            active: Vec::new(),
+            open_until_ns: Vec::new(),
+            writer: RequestWriter::default(),
+        };
+        draft.write_all()?;
+        Some(draft.lines)
+    }
+}
+
+struct Draft<'a> {
+    records: &'a RunRecords<'a>,
+    style: DraftStyle,
+    moments: Vec<(u64, Moment)>,
+    /// The index of the moment that is being written.
+    position: usize,
+    lines: Vec<String>,
+    /// The name of each node that has one.
+    names: BTreeMap<String, String>,
+    n_names: usize,
+    named_leader: Option<String>,
+    /// The faults that are not healed yet.
+    active: Vec<usize>,
+    /// When each request ends that was begun and is not yet awaited.
+    open_until_ns: Vec<u64>,
+    writer: RequestWriter,
+}
+
+impl Draft<'_> {
+    fn write_all(&mut self) -> Option<()> {
+        let timeline = self.records.history.timeline();
+        let mut last_ns = None;
+        if self.style.has_workload {
+            self.lines.push("start workload".into());
+            last_ns = timeline.phase_began_ns(RunPhase::WarmUp);
+        }
+        if self.moments.is_empty() {
+            self.lines.push(format!("wait {}", format_time_ms(CALM_MS)));
+        }
+        while let Some(&(time_ns, moment)) = self.moments.get(self.position) {
+            if self.style.has_pauses
+                && let Some(last_ns) = last_ns
+            {
+                self.pause(time_ns.saturating_sub(last_ns));
+            }
+            if !self.open_until_ns.is_empty() && self.open_until_ns.iter().all(|it| *it < time_ns) {
+                self.open_until_ns.clear();
+                self.lines.push("wait for requests".into());
+            }
+            last_ns = Some(time_ns);
+            match moment {
+                Moment::Request(index) => self.request(index)?,
+                Moment::Heal(index) => self.heal(index),
+                Moment::Fault(index) => {
+                    self.fault(index);
+                    if matches!(self.records.faults[index].fault, Fault::Rounds(_)) {
+                        last_ns = None;
+                    }
+                }
+            }
+            self.position += 1;
+        }
+        // The end of a scenario heals and waits by itself.
+        while self.lines.pop_if(|it| it.starts_with("heal") || it == "wait for requests").is_some()
+        {
+        }
+        Some(())
+    }
+
+    fn pause(&mut self, gap_ns: u64) {
+        let gap_ms = (gap_ns / NS_PER_MS).min(PAUSE_MS_MAX);
+        if gap_ms >= PAUSE_MS_MIN {
+            self.lines.push(format!("wait {}", format_time_ms(gap_ms.next_multiple_of(100))));
+        }
+    }
+
+    fn now_ns(&self) -> u64 {
+        self.moments[self.position].0
+    }
+
+    fn is_used_later(&self, node: &String) -> bool {
+        let mut later = self.moments[self.position + 1..].iter();
+        later.any(|(_, moment)| self.records.nodes_of(*moment).contains(node))
+    }
+
+    /// Returns the word for `node`, and whether that is one under which it can get a name.
+    fn word_for(&self, node: &String) -> (String, bool) {
+        let leader = self.records.leader_at(self.now_ns());
+        let is_new_leader = leader == Some(node) && self.named_leader.as_ref() != Some(node);
+        let word = match self.names.get(node) {
+            _ if self.style.has_fixed_nodes => return (node.clone(), false),
+            _ if is_new_leader => "leader",
+            Some(name) => return (name.clone(), false),
+            None if leader_claims(self.records.history).is_empty() => "any",
+            None => "follower",
+        };
+        (word.to_owned(), true)
+    }
+
+    /// Returns the clause that names `node`, which `word` has chosen.
+    fn name(&mut self, node: &String, word: &str) -> String {
+        let stem = match word {
+            "leader" => "L",
+            "follower" => "F",
+            _ => "N",
+        };
+        self.n_names += 1;
+        let is_taken = self.names.values().any(|name| name == stem);
+        let name = if is_taken { format!("{stem}{}", self.n_names) } else { stem.to_owned() };
+        if word == "leader" {
+            self.named_leader = Some(node.clone());
+        }
+        self.names.insert(node.clone(), name.clone());
+        format!(" as {name}")
+    }
+
+    /// Returns the words for `nodes`. A node that a later step needs gets a name.
+    fn words_for(&mut self, nodes: &[String], can_name: bool) -> String {
+        if nodes.len() > 1 && nodes.len() == self.records.nodes.len() {
+            return "all".into();
+        }
+        let mut words = Vec::new();
+        for node in nodes {
+            let (mut word, is_unnamed) = self.word_for(node);
+            if is_unnamed && (self.is_used_later(node) || word == "leader") {
+                let clause = self.name(node, &word);
+                if can_name && nodes.len() == 1 {
+                    word += &clause;
+                } else {
+                    self.lines.push(format!("wait for {word}{clause}"));
+                    word.clone_from(&self.names[node]);
+                }
+            }
+            words.push(word);
+        }
+        words.join(", ")
+    }
+
+    fn fault(&mut self, index: usize) {
+        let recorded = &self.records.faults[index];
+        let is_healed_next =
+            self.moments.get(self.position + 1).is_some_and(|it| it.1 == Moment::Heal(index));
+        let is_restart =
+            is_healed_next && !self.style.has_pauses && matches!(recorded.fault, Fault::Kill(_));
+        for FaultPhrase { mut verb, targets, peers, settings } in
+            fault_phrases(recorded, &self.records.nodes)
+        {
+            if is_restart {
+                verb = verb.replacen("kill", "restart", 1);
+            }
+            let mut line =
+                format!("{verb} {}", self.words_for(&targets, true)).trim_end().to_owned();
+            if let Some((preposition, peers)) = peers {
+                let is_rest = targets.len() + peers.len() == self.records.nodes.len();
+                let peers = if is_rest { "others".into() } else { self.words_for(&peers, false) };
+                line += &format!(" {preposition} {peers}");
+            }
+            self.lines.push(line + &settings);
+        }
+        if is_restart {
+            self.position += 1;
+        } else if self.moments.contains(&(recorded.ended_ns, Moment::Heal(index))) {
+            self.active.push(index);
+        }
+    }
+
+    fn heal(&mut self, index: usize) {
+        self.active.retain(|it| *it != index);
+        let faults = &self.records.faults;
+        let kind = faults[index].fault.kind();
+        if self.active.is_empty() {
+            while self.lines.pop_if(|it| it.starts_with("heal")).is_some() {}
+            return self.lines.push("heal".into());
+        }
+        let mut line = format!("heal {kind}");
+        if self.active.iter().any(|other| faults[*other].fault.kind() == kind)
+            && let [node] = &faults[index].resolved.nodes[..]
+            && let (word, false) = self.word_for(node)
+        {
+            line += &format!(" {word}");
+        }
+        self.lines.push(line);
+    }
+
+    fn request(&mut self, index: usize) -> Option<()> {
+        let request = &self.records.requests[index];
+        let first = self.records.plan.workload.component_workloads()[0];
+        let key = request.key.as_deref().unwrap_or_default();
+        let is_counter = key.starts_with("counter-")
+            || (matches!(first, RunWorkload::Counter(_)) && !key.contains('-'));
+        let mut line = self.writer.write(request, is_counter)?;
+        let next_ns = self.moments.get(self.position + 1).map_or(u64::MAX, |it| it.0);
+        let stays_open = request.ended_ns.is_none_or(|ended_ns| ended_ns > next_ns);
+        let node = request.node.as_ref().filter(|it| self.records.nodes.contains(it));
+        if let Some(node) = node {
+            let words = self.words_for(std::slice::from_ref(node), true);
+            // Only the store knows which of its nodes take writes.
+            let is_free = request.has_succeeded && !stays_open && request.function != "read";
+            line += &match words.strip_prefix("any") {
+                Some(naming) if is_free => naming.to_owned(),
+                _ => format!(" at {words}"),
+            };
+        }
+        if stays_open {
+            self.open_until_ns.extend(request.ended_ns);
+            line.insert_str(0, "begin ");
+        } else if request.has_succeeded && self.may_need_recovery(node) {
+            line.insert_str(0, "wait for ");
+        }
+        self.lines.push(line);
+        Some(())
+    }
+
+    /// Returns whether a correct store would serve at `node` once it has got over the faults so far.
+    fn may_need_recovery(&self, node: Option<&String>) -> bool {
+        let has_had_fault =
+            self.moments[..self.position].iter().any(|it| matches!(it.1, Moment::Fault(_)));
+        let phrases = self
+            .active
+            .iter()
+            .flat_map(|it| fault_phrases(&self.records.faults[*it], &self.records.nodes));
+        let hit = Vec::from_iter(phrases.flat_map(|it| it.targets));
+        has_had_fault
+            && 2 * hit.len() < self.records.nodes.len()
+            && node.is_none_or(|it| !hit.contains(it))
+    }
+}
