@@ -225,7 +225,10 @@ impl VisibilityResult {
         );
         let graph = layout.visibility_graph();
         // A cycle here also violates read committed, whose own check reports it.
-        let Some(order) = graph.topological_order() else { return Some(()) };
+        // In the order of the history, each pass below covers only the lifetime of its chain's keys.
+        let priority =
+            |vertex: u32| if vertex < facts.len() as u32 { u64::from(vertex) } else { 0 };
+        let Some(order) = graph.topological_order_by(priority) else { return Some(()) };
         let mut position = vec![0_u32; graph.len()];
         for (number, &vertex) in (0_u32..).zip(&order) {
             position[vertex as usize] = number;

@@ -79,7 +79,11 @@ impl ModelValue {
     #[inline]
     pub fn items(&self) -> Option<Vec<ModelValue>> {
         let ModelValue::Json(json) = self else { return None };
-        // The items of a canonical list are canonical.
+        // The items of a canonical list are canonical. Most long lists have only integers.
+        let inside = json.strip_prefix('[')?.strip_suffix(']')?;
+        if !inside.is_empty() && inside.bytes().all(|byte| byte.is_ascii_digit() || byte == b',') {
+            return Some(inside.split(',').map(ModelValue::from_canonical_json).collect());
+        }
         let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
         Some(items.into_iter().map(|item| ModelValue::from_canonical_json(item.get())).collect())
     }

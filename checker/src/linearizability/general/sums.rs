@@ -26,12 +26,15 @@ use self::step::{CandidateAdds, CounterSearchStep};
 
 /// Initial beam width: how many candidate sets of add operations are kept for each counter value
 /// read.
-const WIDTH_MIN: usize = 4;
+const WIDTH_MIN: usize = 1;
 const WIDTH_MAX: usize = 1 << 14;
 
 /// Growth factor for retries when the beam search reaches a dead end. Each retry keeps this many
 /// times more candidates, and restarts this many times further back.
 const RETRY_FACTOR: usize = 4;
+
+/// Most dead ends are passed with this many retries, before any exhaustive search or refutation.
+const QUICK_RETRIES: u32 = 2;
 
 /// Limits the search for increments that sum to the next value read. Each candidate in the beam
 /// tries at most this many combinations, multiplied by the beam width.
@@ -70,6 +73,9 @@ struct ReadsOfCounterValue {
     deadline_ns: i64,
     /// Index in `CounterSearch::sums` of the value that was read at `deadline_ns`.
     deadline_sum: usize,
+    /// The most that indeterminate increments can have added by now: more would make this read or a
+    /// later one too small.
+    indeterminate_max: i128,
 }
 
 /// A guess at which increments had taken effect when a counter value was read.
@@ -101,6 +107,18 @@ struct CounterSearchBeam {
     is_exhaustive: bool,
 }
 
+/// How thoroughly one step searches.
+#[derive(Clone, Copy)]
+struct SearchEffort {
+    /// How many sets of adds are kept.
+    width: usize,
+    /// Whether to try every combination of adds, as a refutation needs, or only the promising ones.
+    is_exhaustive: bool,
+    /// Whether to drop the sets that exceed [`ReadsOfCounterValue::indeterminate_max`]. That limit
+    /// rests on later reads, which a counterexample does not have.
+    looks_ahead: bool,
+}
+
 pub(super) struct CounterSearch<'a> {
     problem: &'a SearchProblem<CounterOp>,
     /// The positive adds, in invocation order.
@@ -128,10 +146,19 @@ pub(super) fn check_counter_by_beam_search(
         return FastResult::Unknown;
     }
     let work = WORK_MIN + WORK_PER_ITEM * problem.items.len() as u64;
-    let work = work.min(meter.remaining() / 4);
-    meter
-        .run_with_sub_budget(work, |meter| CounterSearch::new(problem).run(meter))
-        .unwrap_or(FastResult::Unknown)
+    let search = CounterSearch::new(problem);
+    let attempt = |looks_ahead: bool| {
+        let work = work.min(meter.remaining() / 4);
+        let result = meter.run_with_sub_budget(work, |meter| search.run(looks_ahead, meter));
+        result.unwrap_or(FastResult::Unknown)
+    };
+    if search.can_look_ahead() {
+        let result = attempt(true);
+        if !matches!(result, FastResult::Unknown) {
+            return result;
+        }
+    }
+    attempt(false)
 }
 
 impl<'a> CounterSearch<'a> {
@@ -166,18 +193,39 @@ impl<'a> CounterSearch<'a> {
         for (index, add) in (0..).zip(&adds).filter(|(_, add)| add.returned_ns == NEVER) {
             optional.entry(add.amount).or_default().push(index);
         }
+        let running_totals = running_totals_by_return_time(&adds);
+        let mut sums = group_reads_by_value(problem, reads);
+        let mut room = i128::MAX;
+        for sum in sums.iter_mut().rev() {
+            room = room.min(sum.value - total_before(&running_totals, sum.invoked_ns));
+            sum.indeterminate_max = room;
+        }
         CounterSearch {
             problem,
             optional,
-            running_totals: running_totals_by_return_time(&adds),
+            running_totals,
             adds,
             zero_adds,
-            sums: group_reads_by_value(problem, reads),
+            sums,
             end_ns: finite.max().unwrap_or_default(),
         }
     }
 
-    fn run(&self, meter: &BudgetMeter<'_>) -> Result<FastResult, SearchCutoff> {
+    /// Returns whether there are indeterminate adds, and each sum can be reached within their limit.
+    /// If one cannot, there is no order, and only a search that goes on to the later read shows why.
+    fn can_look_ahead(&self) -> bool {
+        let mut adds = self.adds.iter().peekable();
+        let mut successful = 0;
+        let is_reachable = |sum: &ReadsOfCounterValue| {
+            while let Some(add) = adds.next_if(|add| add.invoked_ns <= sum.deadline_ns) {
+                successful += if add.returned_ns == NEVER { 0 } else { add.amount };
+            }
+            sum.value - successful <= sum.indeterminate_max
+        };
+        !self.optional.is_empty() && self.sums.iter().all(is_reachable)
+    }
+
+    fn run(&self, looks_ahead: bool, meter: &BudgetMeter<'_>) -> Result<FastResult, SearchCutoff> {
         let mut path = vec![CounterSearchBeam::starting_at(i64::MIN, 0)];
         let mut candidates = CandidateAdds::with_window_start(self, i64::MIN);
         // The furthest sum for which no set was found, and the number of attempts at it.
@@ -186,7 +234,11 @@ impl<'a> CounterSearch<'a> {
         while path.len() <= self.sums.len() {
             let index = path.len() - 1;
             let tried = if index <= obstacle { tries } else { 0 };
-            let wanted = (beam_width(tried), tried > 1);
+            let wanted = SearchEffort {
+                width: beam_width(tried),
+                is_exhaustive: tried > QUICK_RETRIES,
+                looks_ahead,
+            };
             let sets = self.extend_beam(index, &path[index], wanted, &mut candidates, meter)?;
             if !sets.sets.is_empty() {
                 bytes_held += sets.bytes();
@@ -196,12 +248,13 @@ impl<'a> CounterSearch<'a> {
             }
             (obstacle, tries) = if index > obstacle { (index, 1) } else { (obstacle, tries + 1) };
             let first = index.saturating_sub(RETRY_FACTOR.saturating_pow(tries));
-            if let Some(first) =
-                self.find_start_of_impossible_range(first, index, beam_width(tries), meter)?
+            if tries > QUICK_RETRIES
+                && let Some(first) =
+                    self.find_start_of_impossible_range(first, index, beam_width(tries), meter)?
             {
                 return Ok(self.build_counterexample(first, index));
             }
-            if sets.is_exhaustive {
+            if sets.is_exhaustive && tries > QUICK_RETRIES {
                 return Ok(self.build_counterexample(0, index));
             }
             if beam_width(tries) >= WIDTH_MAX {
@@ -248,8 +301,7 @@ impl<'a> CounterSearch<'a> {
     ) -> Result<bool, SearchCutoff> {
         // Adds that returned before this time are in the first sum; any other add may be.
         let since_ns = self.sums[first].invoked_ns.min(self.sums[first].deadline_ns);
-        let returned = self.running_totals.partition_point(|&(at_ns, _)| at_ns < since_ns);
-        let amount = returned.checked_sub(1).map_or(0, |last| self.running_totals[last].1);
+        let amount = total_before(&self.running_totals, since_ns);
         let largest = self.optional.last_key_value().filter(|_| self.optional.len() > 1);
         let missing = self.sums[first].value - amount;
         if largest.is_some_and(|(largest, _)| missing / largest > PROOF_ADDS_MAX) {
@@ -257,8 +309,9 @@ impl<'a> CounterSearch<'a> {
         }
         let mut sets = CounterSearchBeam::starting_at(since_ns, amount);
         let mut candidates = CandidateAdds::with_window_start(self, since_ns);
+        let effort = SearchEffort { width, is_exhaustive: true, looks_ahead: false };
         for index in first..=last {
-            sets = self.extend_beam(index, &sets, (width, true), &mut candidates, meter)?;
+            sets = self.extend_beam(index, &sets, effort, &mut candidates, meter)?;
             if !sets.is_exhaustive || sets.sets.is_empty() {
                 break;
             }
@@ -272,10 +325,11 @@ impl<'a> CounterSearch<'a> {
         &self,
         sum_index: usize,
         previous_beam: &CounterSearchBeam,
-        (width, is_exhaustive_search): (usize, bool),
+        effort: SearchEffort,
         candidates: &mut CandidateAdds,
         meter: &BudgetMeter<'_>,
     ) -> Result<CounterSearchBeam, SearchCutoff> {
+        let width = effort.width;
         let until_ns = self.sums[sum_index].deadline_ns;
         candidates.advance_window(
             &self.adds,
@@ -289,11 +343,10 @@ impl<'a> CounterSearch<'a> {
             let found = &mut found;
             let mut step = CounterSearchStep {
                 sums: self,
-                must_be_exhaustive: is_exhaustive_search,
+                effort,
                 until_ns,
                 parent: from,
                 found,
-                width,
                 combinations_left: left,
                 n_examined: 0,
             };
@@ -370,6 +423,12 @@ fn running_totals_by_return_time(adds: &[TimedIncrement]) -> Vec<(i64, i128)> {
     returned
 }
 
+/// Returns the sum of the increments that returned before `time_ns`.
+fn total_before(running_totals: &[(i64, i128)], time_ns: i64) -> i128 {
+    let n_returned = running_totals.partition_point(|&(at_ns, _)| at_ns < time_ns);
+    n_returned.checked_sub(1).map_or(0, |last| running_totals[last].1)
+}
+
 /// Groups `reads` by their value, smallest first.
 fn group_reads_by_value(
     problem: &SearchProblem<CounterOp>,
@@ -394,6 +453,7 @@ fn group_reads_by_value(
                     returned_ns,
                     deadline_ns: NEVER,
                     deadline_sum: 0,
+                    indeterminate_max: 0,
                 });
             }
         }

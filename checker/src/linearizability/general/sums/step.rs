@@ -1,7 +1,7 @@
 //! Performs one step of the counter search: extends an add set of one sum to the sets of the next.
 
 use super::subset_sums::SubsetSumTable;
-use super::{AppliedIncrements, CounterSearch, CounterSearchBeam, TimedIncrement};
+use super::{AppliedIncrements, CounterSearch, CounterSearchBeam, SearchEffort, TimedIncrement};
 use crate::history::interval::NEVER;
 
 /// The counter increments (adds) that may account for the next value read. They form a window that
@@ -40,14 +40,10 @@ const CHOSEN_MAX: usize = 1_000;
 /// which further adds can bring the counter to the next value read.
 pub(super) struct CounterSearchStep<'a> {
     pub(super) sums: &'a CounterSearch<'a>,
-    /// Whether to try every combination of adds, not only the most promising ones. A proof of
-    /// non-linearizability needs them all.
-    pub(super) must_be_exhaustive: bool,
+    pub(super) effort: SearchEffort,
     pub(super) until_ns: i64,
     pub(super) parent: u32,
     pub(super) found: &'a mut CounterSearchBeam,
-    /// Width of the beam search: how many candidate sets of adds are kept.
-    pub(super) width: usize,
     /// Remaining budget: how many more combinations of adds may be tried.
     pub(super) combinations_left: usize,
     /// Number of adds examined so far, which is charged to the search budget.
@@ -75,7 +71,7 @@ impl CounterSearchStep<'_> {
         };
         let mut free: Vec<u32> = candidates.succeeded.iter().copied().filter(is_free).collect();
         let indeterminate = self.unused_indeterminate_adds(sum_index, set, candidates.next);
-        if !self.must_be_exhaustive {
+        if !self.effort.is_exhaustive {
             let found = self.found.sets.len();
             self.extend_with_unused_adds(sum_index, set, &free);
             if self.found.sets.len() > found {
@@ -83,7 +79,7 @@ impl CounterSearchStep<'_> {
                 return;
             }
         }
-        if self.must_be_exhaustive || !indeterminate.is_empty() {
+        if self.effort.is_exhaustive || !indeterminate.is_empty() {
             free.extend(indeterminate);
             free.sort_unstable();
             self.extend_with_unused_adds(sum_index, set, &free);
@@ -98,7 +94,14 @@ impl CounterSearchStep<'_> {
         set: &AppliedIncrements,
         n_begun: usize,
     ) -> Vec<u32> {
-        let (missing, mut unused) = (self.sums.sums[sum_index].value - set.amount, Vec::new());
+        let sum = &self.sums.sums[sum_index];
+        let mut missing = sum.value - set.amount;
+        let room = sum.indeterminate_max - set.indeterminate_amount;
+        if self.effort.looks_ahead && room < missing {
+            missing = room;
+            self.found.is_exhaustive = false;
+        }
+        let mut unused = Vec::new();
         for (&amount, equal) in self.sums.optional.range(..=missing) {
             let last = set.pending.iter().rev().find_map(|add| equal.binary_search(add).ok());
             let rest = equal[last.map_or(0, |last| last + 1)..].iter();
@@ -149,6 +152,7 @@ impl CounterSearchStep<'_> {
                 let amount = sum.value;
                 let target = CounterTarget {
                     amount,
+                    indeterminate_max: sum.indeterminate_max,
                     reached_ns: full_ns,
                     first_ns,
                     now_ns,
@@ -181,7 +185,7 @@ impl CounterSearchStep<'_> {
             let TimedIncrement { amount, returned_ns, .. } = *self.counter_add(add);
             (std::cmp::Reverse(amount), returned_ns, add)
         });
-        if !self.must_be_exhaustive
+        if !self.effort.is_exhaustive
             && self.try_earliest_returning_subsets(
                 target,
                 &pending,
@@ -218,7 +222,8 @@ impl CounterSearchStep<'_> {
         let Some(subset_sums) = SubsetSumTable::new(&amounts, missing_amount) else { return false };
         self.n_examined += subset_sums.size() / 16;
         if subset_sums.is_reachable(0, missing_amount) {
-            let (mut solutions_left, mut chosen) = (self.width, already_returned_adds.to_vec());
+            let (mut solutions_left, mut chosen) =
+                (self.effort.width, already_returned_adds.to_vec());
             self.enumerate_subsets_with_table(
                 target,
                 (&soonest, &subset_sums),
@@ -331,6 +336,10 @@ impl CounterSearchStep<'_> {
             pending.retain(|add| add >= last || amount_if_unknown(add) != amount_if_unknown(last));
         }
         let indeterminate_amount = target.set.indeterminate_amount + newly;
+        if self.effort.looks_ahead && newly > 0 && indeterminate_amount > target.indeterminate_max {
+            self.found.is_exhaustive = false;
+            return;
+        }
         let succeeded = pending.iter().map(|&add| self.counter_add(add));
         let succeeded =
             succeeded.filter(|it| it.returned_ns != NEVER).map(|it| (it.amount, it.returned_ns));
@@ -355,6 +364,7 @@ impl CounterSearchStep<'_> {
 /// reached.
 struct CounterTarget<'a> {
     amount: i128,
+    indeterminate_max: i128,
     reached_ns: i64,
     /// The earliest time at which the counter can have reached `amount`.
     first_ns: i64,
