@@ -39,7 +39,8 @@ pub(super) fn check_steps(history: &History) -> Vec<RuleFinding> {
     for (_, step) in recorded_steps(history) {
         if let Some(why) = &step.error {
             let why = printable(why, REASON_CHARS_MAX);
-            gaps.push((format!("{} was not done: {why}", name_of(step)), NOT_DONE_REMEDY));
+            let remedy = if step.step == "end" { NO_END_REMEDY } else { NOT_DONE_REMEDY };
+            gaps.push((format!("{} was not done: {why}", name_of(step)), remedy));
             continue;
         }
         let Some(response) = &step.response else { continue };
@@ -66,6 +67,8 @@ pub(super) fn check_steps(history: &History) -> Vec<RuleFinding> {
     }
     findings
 }
+
+const NO_END_REMEDY: &str = "send `end` before you close the input";
 
 const NOT_DONE_REMEDY: &str = "change that step, or the steps before it";
 

@@ -74,7 +74,8 @@ impl RunPlan {
         let Some(file) = self.system.file_mut() else { return };
         for (_, event) in history.events() {
             if let HarnessEvent::InferredRules(rules) = event {
-                file.cluster.inferred_rules = codec::from_value(rules).unwrap_or_default();
+                file.cluster.inferred_rules =
+                    codec::from_value(&rules.clone().into()).unwrap_or_default();
             }
         }
     }

@@ -23,6 +23,18 @@ pub(crate) const NS_PER_MS: u64 = 1_000_000;
 /// longer than before.
 const EPISODE_REPLAY_SLACK_MS: u64 = 2_000;
 
+/// Returns the fault that was asked for, if this release can read its record.
+pub(crate) fn recorded_fault(
+    injected: &timeline::InjectionRecord,
+) -> Option<squall_nemeses::Fault> {
+    codec::from_value(injected.asked.as_ref()?.as_json()).ok()
+}
+
+/// Returns what the fault hit, if this release can read its record.
+pub(crate) fn recorded_receipt(injected: &timeline::InjectionRecord) -> Option<FaultReceipt> {
+    codec::from_value(injected.resolved.as_ref()?.as_json()).ok()
+}
+
 impl RunPlan {
     /// Returns a plan that repeats the faults recorded in `history`: on the same nodes, at the same
     /// times or triggers, and in the same order. Faults that were never injected are omitted.
@@ -38,8 +50,7 @@ impl RunPlan {
             sorting::collect_map(self.schedule.iter().map(|planned| (planned.id, planned)));
         let to_replayed = |injected: &timeline::InjectionRecord| {
             let planned = by_id.get(&injected.id)?;
-            let receipt: FaultReceipt =
-                codec::from_value(injected.resolved.as_ref()?.as_json()).ok()?;
+            let receipt = recorded_receipt(injected)?;
             let requested_ms = injected.asked_ns?.saturating_sub(began_ns) / NS_PER_MS;
             let planned = match planned.episode {
                 Some(_) => &as_timed_fault(planned, injected, &receipt, requested_ms)?,
@@ -182,7 +193,7 @@ fn as_timed_fault(
         at_ms: requested_at_ms,
         for_ms,
         when: step.when.clone().filter(|_| receipt.trigger.is_some()),
-        fault: codec::from_value(injected.asked.as_ref()?.as_json()).ok()?,
+        fault: recorded_fault(injected)?,
         episode: None,
         ..step.clone()
     })

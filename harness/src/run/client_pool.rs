@@ -168,7 +168,8 @@ impl ClientPool {
                 self.set_up_remaining_workloads((system, members), others.collect()).await?;
             let _ = self.skipped_workloads.set(skipped); // Setup happens only once per run.
         }
-        if let Some(rules) = system.client_setup().announce_inferred_rules(stdout::print_note) {
+        let inferred = system.client_setup().announce_inferred_rules(stdout::print_note);
+        if let Some(serde_json::Value::Object(rules)) = inferred {
             self.history.record(HarnessEvent::InferredRules(rules));
         }
         Ok(())

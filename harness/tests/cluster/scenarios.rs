@@ -19,7 +19,8 @@ const STALE_READ: &str = "write x 1 at leader as L\nisolate L\nwait for write x 
 
 fn with_primary_store(squall: Squall) -> Squall {
     require_python();
-    fs::write(squall.dir().join("store.py"), include_str!("../data/primary_store.py")).unwrap();
+    fs::write(squall.dir().join("store.py"), include_str!("../data/primary_store.py"))
+        .expect("a file");
     let file = r#"
         port = 8080
         run = 'exec python3 $FILES/store.py $PEERS $habit'
@@ -27,13 +28,13 @@ fn with_primary_store(squall: Squall) -> Squall {
         settings.habit = ['sound', 'late', 'forgets']
         http = { read = 'GET /$KEY', write = "PUT /$KEY\n\n$VALUE", failed = [503] }
     "#;
-    fs::write(squall.dir().join("store.toml"), file).unwrap();
+    fs::write(squall.dir().join("store.toml"), file).expect("a file");
     squall
 }
 
 /// Runs `steps` with the `options` of `squall run`, and returns the output in one line.
 fn run(squall: &Squall, options: &str, steps: &str, code: i32) -> String {
-    fs::write(squall.dir().join("steps.txt"), steps).unwrap();
+    fs::write(squall.dir().join("steps.txt"), steps).expect("a file");
     command(squall, &format!("run {options} --scenario steps.txt"), code)
 }
 
@@ -153,20 +154,27 @@ impl Dialogue {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let answers = BufReader::new(child.stdout.take().unwrap()).lines();
+        let answers = BufReader::new(child.stdout.take().expect("a pipe")).lines();
         Dialogue { child, answers }
     }
 
     fn step(&mut self, line: &str) -> Value {
-        writeln!(self.child.stdin.as_mut().unwrap(), "{line}").unwrap();
-        serde_json::from_str(&self.answers.next().unwrap().unwrap()).unwrap()
+        writeln!(self.child.stdin.as_mut().expect("the run takes a step"), "{line}")
+            .expect("the run takes a step");
+        serde_json::from_str(
+            &self.answers.next().expect("the run answers").expect("the run answers"),
+        )
+        .expect("the run answers")
     }
 
     /// Closes the input, and returns the exit code and the last answer.
     fn close(mut self) -> (i32, Value) {
         drop(self.child.stdin.take());
-        let last = self.answers.last().map(|it| serde_json::from_str(&it.unwrap()).unwrap());
-        (self.child.wait().unwrap().code().unwrap(), last.unwrap_or_default())
+        let last = self
+            .answers
+            .last()
+            .map(|it| serde_json::from_str(&it.expect("the run ends")).expect("the run ends"));
+        (self.child.wait().expect("an answer").code().expect("an answer"), last.unwrap_or_default())
     }
 }
 
@@ -250,8 +258,8 @@ fn a_trigger_of_a_hand_written_plan_must_fire() {
 /// Runs an example of the manual, which finds Squall in the `PATH`.
 fn run_example(command: &mut Command, dir: &Path) {
     let program = Path::new(env!("CARGO_BIN_EXE_squall"));
-    let path = format!("{}:{}", program.parent().unwrap().display(), search_path());
-    let output = command.current_dir(dir).env("PATH", path).output().unwrap();
+    let path = format!("{}:{}", program.parent().expect("a directory").display(), search_path());
+    let output = command.current_dir(dir).env("PATH", path).output().expect("a file");
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success() && text.contains("1 passed"), "{text}");
 }

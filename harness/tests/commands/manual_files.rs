@@ -63,6 +63,7 @@ fn every_toml_example_loads() {
     // The files and programs that the examples name must exist.
     let file = "port = 1\nrun = 'store $PEERS'\nclient = 'true'\nleader = 'true'";
     fs::write(squall.dir().join("squall.toml"), file).unwrap();
+    fs::write(squall.dir().join("stale.txt"), "read x\n").unwrap();
     fs::create_dir(squall.dir().join("old")).unwrap();
     for program in ["store", "old/store"] {
         std::os::unix::fs::symlink("/bin/true", squall.dir().join(program)).unwrap();

@@ -368,7 +368,7 @@ pub enum HarnessEvent {
         form: u64,
     },
     /// The opening exchange inferred these response rules, by the names of their fields.
-    InferredRules(Value),
+    InferredRules(serde_json::Map<String, Value>),
     /// A client found this out about the store.
     ClientNote(String),
     /// A client had no process in time for an operation.

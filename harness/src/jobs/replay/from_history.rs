@@ -9,14 +9,14 @@ use squall_checker::history::mark::RunPhase;
 use squall_checker::history::timeline::Timeline;
 
 use super::omissions::ReplayOmissions;
-use super::overrides::{
-    FAULT_OPTIONS, LOAD_OPTIONS, ReplayOverrides, describe_changed_settings,
-    with_option_if_possible,
-};
 use super::translate::clock::ReplayClock;
 use super::translate::nemesis::NemesisLog;
 use super::translate::nodes::RecordedNodes;
 use super::translate::requests::{RecordedLoad, ScriptableWorkload};
+use crate::plan::options::overrides::{
+    FAULT_OPTIONS, LOAD_OPTIONS, ReplayOverrides, describe_changed_settings,
+    with_option_if_possible,
+};
 use crate::plan::options::run_options::RunOptions;
 use crate::plan::{BANK_OPENING_BALANCE, MIXED, RunPlan, RunTiming};
 use crate::support::console::formatting::plural;

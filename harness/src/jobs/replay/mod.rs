@@ -5,7 +5,6 @@ pub(crate) mod levels;
 pub(crate) mod location;
 pub(crate) mod omissions;
 pub(crate) mod original;
-pub(super) mod overrides;
 pub(crate) mod tally;
 mod translate;
 mod triggered;

@@ -4,6 +4,7 @@
 pub(crate) mod checking;
 pub(crate) mod init_template;
 pub(crate) mod near_misses;
+pub(crate) mod overrides;
 pub(crate) mod plan;
 pub(crate) mod program;
 pub(crate) mod run_mode;

@@ -12,7 +12,7 @@ use squall_nemeses::{
 };
 
 use super::parse::{KEYWORDS, StepParser};
-use super::step::{FaultStep, LinkDirection, NodeSelection};
+use super::step::{FaultStep, LinkDirection, NodeChoice, NodeSelection, NodeWord};
 use super::words::Words;
 use crate::plan::scope::{can_hit_a_role, check_name};
 use crate::plan::{FaultInjection, RunPlan, fault_info, node_names, unsupported_reason};
@@ -35,7 +35,7 @@ impl FaultStep {
         FaultStep {
             kind,
             targets: NodeSelection::default(),
-            peers: Vec::new(),
+            peers: NodeSelection::default(),
             direction: LinkDirection::Both,
             program: None,
             settings: Map::new(),
@@ -70,7 +70,7 @@ impl StepParser<'_> {
             words.take();
             step.direction =
                 if preposition == "to" { LinkDirection::Outgoing } else { LinkDirection::Both };
-            step.peers = self.choices(words)?;
+            step.peers = self.selection(words)?;
         }
         self.read_fault_clauses(words, &mut step)?;
         self.check_fault(verb, &step)?;
@@ -125,10 +125,22 @@ impl StepParser<'_> {
             (TargetNeed::None, true) => {
                 return Err(format!("`{verb}` takes no node; write only `{verb}`"));
             }
-            (_, false) if !step.peers.is_empty() => {
+            (_, false) if !step.peers.choices.is_empty() => {
                 return Err(format!("name both ends, as in `{verb} n1 to n2`"));
             }
             _ => {}
+        }
+        let is_named = |it: &&NodeChoice| matches!(it.word, NodeWord::Named(_));
+        if step.targets.choices.iter().filter(is_named).any(|it| step.peers.choices.contains(it)) {
+            return Err("a node is on both sides; name another one".into());
+        }
+        let is_one = matches!(&step.targets.choices[..], [only] if self.is_one_node(only));
+        if step.kind == "wipe" && !is_one {
+            return Err(
+                "`wipe` hits one node at a time, as no store survives the loss of all copies; \
+                        start it before you wipe another"
+                    .into(),
+            );
         }
         let mut roles = Vec::from_iter(&self.roles);
         if let Some(name) = &step.program {
@@ -142,7 +154,7 @@ impl StepParser<'_> {
         if has_targets {
             chosen.targets.extend(nodes.next());
         }
-        if !step.peers.is_empty() {
+        if !step.peers.choices.is_empty() {
             chosen.peers.extend(nodes.next());
         }
         let members = node_names(self.plan.system.nodes());
@@ -159,7 +171,9 @@ fn read_amount(kind: &str, words: &mut Words<'_>) -> Result<(&'static str, Value
         "grow" => Ok(("by", words.integer("the number of nodes")?.into())),
         "loss" => {
             let percent = words.take().and_then(|it| it.strip_suffix('%')?.parse::<u8>().ok());
-            let percent = percent.ok_or("give a share of the packets, as in `by 30%`")?;
+            let percent = percent
+                .filter(|it| *it <= 100)
+                .ok_or("give a share of the packets, as in `by 30%`")?;
             Ok(("quality", json!({ "loss_ppm": u32::from(percent) * 10_000 })))
         }
         _ => Err(format!("`{kind}` takes no `by`; set its fields after `with`, as in a plan")),

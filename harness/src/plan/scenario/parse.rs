@@ -207,7 +207,7 @@ impl<'a> StepParser<'a> {
     }
 
     /// Reads some nodes, and the name after `as`.
-    fn selection(&mut self, words: &mut Words<'_>) -> Result<NodeSelection, String> {
+    pub(super) fn selection(&mut self, words: &mut Words<'_>) -> Result<NodeSelection, String> {
         let choices = self.choices(words)?;
         let name = self.name_for(&choices, words)?;
         Ok(NodeSelection { choices, name })
@@ -301,10 +301,19 @@ impl<'a> StepParser<'a> {
                 known.extend(NodeWord::NAMES.map(|(name, _)| name));
                 let is_name = word.starts_with(char::is_uppercase)
                     && near_miss(word, known.iter().copied()).is_none();
+                let is_amount =
+                    word.starts_with(|it: char| it.is_ascii_digit() || "+-".contains(it));
                 Err(if is_name {
-                    format!("no earlier step names `{word}`; add `as {word}` to one")
+                    format!(
+                        "no earlier step names `{word}`; add `as {word}` for a node, or `named {word}` for a request"
+                    )
+                } else if is_amount && !word.ends_with(|it: char| it.is_ascii_digit()) {
+                    format!(
+                        "`{word}` is no node; write `for {word}` for a duration, or `by {word}` for an amount"
+                    )
                 } else {
-                    format!("unknown node `{word}`{}", suggest_or_list(word, &known))
+                    let advice = suggest_or_list(word, &known).replace("new-leader", "new leader");
+                    format!("unknown node `{word}`{advice}")
                 })
             }
         }

@@ -11,7 +11,7 @@ use squall_workloads::{
 };
 
 use super::parse::{KEYWORDS, NameKind, StepParser};
-use super::step::RequestStep;
+use super::step::ScenarioRequest;
 use super::words::{Words, without_comment};
 use crate::plan::{BANK_ACCOUNTS, BANK_OPENING_BALANCE, RunWorkload};
 use crate::support::spelling::suggest_or_list;
@@ -45,7 +45,7 @@ const ACCOUNTS: &str = "accounts";
 
 /// One access to one key, as a step writes it.
 #[derive(Debug, Clone)]
-struct Access {
+struct KeyAccessStep {
     verb: &'static str,
     key: String,
     argument: OperationArgument,
@@ -83,7 +83,7 @@ fn read_key(words: &mut Words<'_>) -> Result<String, String> {
     Ok(key.to_owned())
 }
 
-fn read_access(words: &mut Words<'_>, verbs: &[&'static str]) -> Result<Access, String> {
+fn read_access(words: &mut Words<'_>, verbs: &[&'static str]) -> Result<KeyAccessStep, String> {
     let word = words.require("a request, such as `read x`")?;
     let Some(verb) = verbs.iter().copied().find(|verb| *verb == word) else {
         return Err(format!("`{word}` cannot stand here{}", suggest_or_list(word, verbs)));
@@ -97,10 +97,10 @@ fn read_access(words: &mut Words<'_>, verbs: &[&'static str]) -> Result<Access, 
         "cas" => OperationArgument::Pair(Some(read_value(words)?), read_value(words)?),
         _ => OperationArgument::None,
     };
-    Ok(Access { verb, key, argument })
+    Ok(KeyAccessStep { verb, key, argument })
 }
 
-fn read_transaction(words: &mut Words<'_>) -> Result<Vec<Access>, String> {
+fn read_transaction(words: &mut Words<'_>) -> Result<Vec<KeyAccessStep>, String> {
     const VERBS: [&str; 3] = ["read", "write", "append"];
     let mut accesses = vec![read_access(words, &VERBS)?];
     while words.skip(",") {
@@ -109,7 +109,7 @@ fn read_transaction(words: &mut Words<'_>) -> Result<Vec<Access>, String> {
     Ok(accesses)
 }
 
-impl Access {
+impl KeyAccessStep {
     /// Returns the workloads that have such an access, best first.
     fn workloads(&self, is_in_transaction: bool) -> &'static [&'static str] {
         match self.verb {
@@ -154,7 +154,7 @@ impl Access {
     }
 }
 
-fn to_request(accesses: &[Access], workload: &RunWorkload) -> StoreRequest {
+fn to_request(accesses: &[KeyAccessStep], workload: &RunWorkload) -> StoreRequest {
     let first = &accesses[0];
     if let Some(kind) = workload.object_workload_kind() {
         let function = match first.verb {
@@ -204,7 +204,7 @@ impl StepParser<'_> {
         &mut self,
         words: &mut Words<'_>,
         stays_open: bool,
-    ) -> Result<(RequestStep, Option<String>), String> {
+    ) -> Result<(ScenarioRequest, Option<String>), String> {
         self.require_client()?;
         let is_transaction = words.skip("txn");
         let mut accesses = Vec::new();
@@ -218,7 +218,7 @@ impl StepParser<'_> {
             };
             self.assign_to_workload(&accesses, is_transaction)?
         };
-        let mut step = RequestStep {
+        let mut step = ScenarioRequest {
             request,
             workload,
             node: None,
@@ -237,7 +237,7 @@ impl StepParser<'_> {
     fn read_clauses(
         &mut self,
         words: &mut Words<'_>,
-        step: &mut RequestStep,
+        step: &mut ScenarioRequest,
         stays_open: bool,
     ) -> Result<Option<String>, String> {
         let mut request_name = None;
@@ -293,7 +293,7 @@ impl StepParser<'_> {
 
     fn assign_to_workload(
         &self,
-        accesses: &[Access],
+        accesses: &[KeyAccessStep],
         is_transaction: bool,
     ) -> Result<(StoreRequest, usize), String> {
         let first = &accesses[0];
@@ -309,7 +309,7 @@ impl StepParser<'_> {
             wanted.retain(|it| access.workloads(is_transactional).contains(it));
             if let Some(own) = self.keys.workloads.get(&access.key) {
                 if !access.workloads(is_transaction).contains(own) {
-                    let Access { key, verb, .. } = access;
+                    let KeyAccessStep { key, verb, .. } = access;
                     let place = if is_transaction { " in a transaction" } else { "" };
                     return Err(format!(
                         "`{key}` is a key of the workload `{own}`, which has no `{verb}`{place}; use another key"
@@ -330,7 +330,7 @@ impl StepParser<'_> {
     }
 
     /// The set-up tries only the operations that the workload has, and the checker expects no others.
-    fn check_optional_operation(&self, access: &Access) -> Result<(), String> {
+    fn check_optional_operation(&self, access: &KeyAccessStep) -> Result<(), String> {
         let parts = self.plan.workload.component_workloads();
         let mut registers =
             parts.iter().filter(|it| it.name() == "register").map(|it| it.options());
@@ -352,7 +352,11 @@ impl StepParser<'_> {
         Ok(())
     }
 
-    fn note_uses(&mut self, accesses: Vec<Access>, workload: &'static str) -> Result<(), String> {
+    fn note_uses(
+        &mut self,
+        accesses: Vec<KeyAccessStep>,
+        workload: &'static str,
+    ) -> Result<(), String> {
         let needs_unique_values = !["register", "counter"].contains(&workload);
         for access in accesses {
             if let Some(value) = access.value()
@@ -422,7 +426,7 @@ pub(crate) fn to_step_value(request: &StoreRequest, mut reads: Vec<Value>) -> Va
 }
 
 /// Refuses a result that the request cannot have, as every run would violate it.
-fn check_expectations(step: &mut RequestStep, workload: &str) -> Result<(), String> {
+fn check_expectations(step: &mut ScenarioRequest, workload: &str) -> Result<(), String> {
     let shapes = shapes_of_reads(&step.request);
     let is_cas = step.request.operation().is_ok_and(|it| it.f == ClientFunction::Cas);
     let fits = |(value, shape): (&Value, &ReadShape)| match value {

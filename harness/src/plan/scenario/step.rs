@@ -7,9 +7,9 @@ use squall_workloads::StoreRequest;
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Step {
     /// Sends a request, and waits for its result.
-    Request(RequestStep),
+    Request(ScenarioRequest),
     /// Sends a request that stays open, with the name by which a later step waits for it.
-    Begin(RequestStep, Option<String>),
+    Begin(ScenarioRequest, Option<String>),
     Fault(FaultStep),
     /// Injects a fault, heals it at once, and waits for the nodes.
     Restart(FaultStep),
@@ -29,7 +29,7 @@ pub(crate) enum Awaited {
     /// The nodes exist and are ready.
     Nodes(NodeSelection),
     /// The request succeeds or has the result that it expects. It is repeated until then.
-    Request(RequestStep),
+    Request(ScenarioRequest),
     /// The open request of that name ends, or all do.
     OpenRequests(Option<String>),
     /// The workload has that many more writes acknowledged.
@@ -37,7 +37,7 @@ pub(crate) enum Awaited {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct RequestStep {
+pub(crate) struct ScenarioRequest {
     pub(crate) request: StoreRequest,
     /// The index of the workload whose rules apply to the request.
     pub(crate) workload: usize,
@@ -56,7 +56,7 @@ pub(crate) struct FaultStep {
     pub(crate) kind: &'static str,
     pub(crate) targets: NodeSelection,
     /// The other ends of the links. By default, those are all other nodes.
-    pub(crate) peers: Vec<NodeChoice>,
+    pub(crate) peers: NodeSelection,
     pub(crate) direction: LinkDirection,
     /// The program to hit on each node, instead of the whole node.
     pub(crate) program: Option<String>,

@@ -31,8 +31,9 @@ fn every_step_in_the_manual_is_understood() {
     let cells = rows.filter_map(|row| row.strip_prefix("| `")?.split("` |").next());
     let mut n_steps = 0;
     for step in cells.flat_map(|cell| cell.split("`, `")) {
-        let is_clause =
-            ["at ", "as ", "expect ", "within ", "by "].iter().any(|it| step.starts_with(it));
+        let is_clause = ["at ", "as ", "named ", "expect ", "within ", "by "]
+            .iter()
+            .any(|it| step.starts_with(it));
         let needs_other_store =
             ["etcd", "delete", "queue", "acquire", "release"].iter().any(|it| step.contains(it));
         if !is_clause && !needs_other_store {
@@ -64,7 +65,21 @@ fn every_fault_that_the_store_supports_is_a_step() {
 fn a_mistake_gets_its_line_and_a_suggestion() {
     for (options, steps, expected) in [
         ("raft", "put x 1", "line 1: unknown step `put`; did you mean `write`?"),
-        ("raft", "read x\nkill L", "line 2: no earlier step names `L`; add `as L` to one"),
+        (
+            "raft",
+            "pause n1 3s",
+            "line 1: `3s` is no node; write `for 3s` for a duration, or `by 3s` for an amount",
+        ),
+        (
+            "raft",
+            "cut n1 to any as F\ncut F from F",
+            "line 2: a node is on both sides; name another one",
+        ),
+        (
+            "raft",
+            "read x\nkill L",
+            "line 2: no earlier step names `L`; add `as L` for a node, or `named L` for a request",
+        ),
         ("raft", "kill leadr", "did you mean `leader`?"),
         ("raft", "kill n9", "unknown node `n9`"),
         ("raft", "kill", "`kill` needs a node"),

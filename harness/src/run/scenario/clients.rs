@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{ScenarioRun, StepResult};
-use crate::plan::scenario::step::RequestStep;
+use crate::plan::scenario::step::ScenarioRequest;
 use crate::plan::scenario::{CLIENTS_PER_WORKLOAD, to_step_value};
 use crate::plan::{AimedRequest, RunWorkload};
 use crate::run::binding::NodeSelectingClient;
@@ -90,7 +90,11 @@ pub(super) struct NodeResponse {
 
 impl ScenarioRun<'_> {
     /// Returns the idle client that sends `step` to `node`, or else a new one.
-    pub(super) fn take_client(&mut self, step: &RequestStep, node: &str) -> StepResult<StepClient> {
+    pub(super) fn take_client(
+        &mut self,
+        step: &ScenarioRequest,
+        node: &str,
+    ) -> StepResult<StepClient> {
         let identity = ClientIdentity {
             workload: step.workload,
             node: node.into(),

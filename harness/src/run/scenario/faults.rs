@@ -34,6 +34,16 @@ impl ScenarioRun<'_> {
         }
         let chosen = self.choose_nodes(step).await?;
         let line = self.report.record.line;
+        if kind == "wipe"
+            && let Some(kill) = self.faults.iter().find(|it| it.kind == "kill")
+        {
+            return Err(format!(
+                "`wipe` kills its own node, and needs all others; remove the `kill` of line {}, or \
+                 use `isolate` there",
+                kill.line
+            )
+            .into());
+        }
         let mut is_over = false;
         for mut injection in plan.injections_for_step(step, &chosen, &self.members(), line)? {
             injection.id = self.load.faults.take_unused_id();
@@ -67,7 +77,10 @@ impl ScenarioRun<'_> {
             }
         }
         self.bind(step.targets.name.as_ref(), &targets);
-        let peers = self.resolve_all(&step.peers, &targets, limit).await?;
+        let peers = self.resolve_all(&step.peers.choices, &targets, limit).await?;
+        if let Some(name) = &step.peers.name {
+            self.names.insert(name.clone(), peers.clone());
+        }
         Ok(ChosenNodes { targets, peers })
     }
 

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::clients::{NodeResponse, RequestLimits, RequestSignals, StepClient};
 use super::{ScenarioRun, StepResult, within};
 use crate::plan::RunWorkload;
-use crate::plan::scenario::step::RequestStep;
+use crate::plan::scenario::step::ScenarioRequest;
 use crate::run::binding::is_write;
 use crate::run::clients::wait_for_stop;
 
@@ -35,7 +35,7 @@ pub(super) struct OpenRequest {
 }
 
 impl ScenarioRun<'_> {
-    pub(super) async fn request(&mut self, step: &RequestStep) -> StepResult {
+    pub(super) async fn request(&mut self, step: &ScenarioRequest) -> StepResult {
         self.send_to_first_server(step, self.run.pool.recovery_bound()).await?;
         self.report.record.expected.clone_from(&step.expected);
         Ok(())
@@ -44,7 +44,7 @@ impl ScenarioRun<'_> {
     /// Returns the nodes that `step` tries, in order.
     async fn destinations(
         &mut self,
-        step: &RequestStep,
+        step: &ScenarioRequest,
         limit: Duration,
     ) -> StepResult<Vec<String>> {
         self.check_is_served(step)?;
@@ -60,7 +60,7 @@ impl ScenarioRun<'_> {
     }
 
     /// Checks that the set-up has not found the request unsupported.
-    fn check_is_served(&self, step: &RequestStep) -> Result<(), String> {
+    fn check_is_served(&self, step: &ScenarioRequest) -> Result<(), String> {
         let pool = &self.run.pool;
         let parts = pool.plan.workload.component_workloads();
         let operation = step.request.operation().ok();
@@ -84,13 +84,13 @@ impl ScenarioRun<'_> {
     }
 
     /// Returns the request with the keys of its workload, which the final reads will cover.
-    fn to_stored_request(&self, step: &RequestStep) -> StoreRequest {
+    fn to_stored_request(&self, step: &ScenarioRequest) -> StoreRequest {
         let request = step.request.prefixed(self.run.pool.workload.key_prefix(step.workload));
         self.load.add_written_keys(request.written_keys());
         request
     }
 
-    fn limits(&self, step: &RequestStep, default_response: Duration) -> RequestLimits {
+    fn limits(&self, step: &ScenarioRequest, default_response: Duration) -> RequestLimits {
         let within = step.within_ms.map(Duration::from_millis);
         RequestLimits {
             connection: within.unwrap_or(self.run.pool.operation_timeout()),
@@ -100,7 +100,11 @@ impl ScenarioRun<'_> {
     }
 
     /// Sends the request to each of its nodes until one does not refuse it, and notes the response.
-    async fn send_to_first_server(&mut self, step: &RequestStep, limit: Duration) -> StepResult {
+    async fn send_to_first_server(
+        &mut self,
+        step: &ScenarioRequest,
+        limit: Duration,
+    ) -> StepResult {
         let limits = self.limits(step, self.run.pool.operation_timeout());
         for asked in self.destinations(step, limit).await? {
             let request = self.to_stored_request(step);
@@ -131,7 +135,7 @@ impl ScenarioRun<'_> {
     /// Repeats a request until it has a result that it expects, which by default is a success.
     pub(super) async fn repeat_request(
         &mut self,
-        step: &RequestStep,
+        step: &ScenarioRequest,
         limit: Duration,
     ) -> StepResult {
         let success = [ExpectedResult::Outcome(RequestOutcome::Ok)];
@@ -167,7 +171,11 @@ impl ScenarioRun<'_> {
     }
 
     /// Sends a request, and goes on while it is open.
-    pub(super) async fn begin(&mut self, step: &RequestStep, name: Option<String>) -> StepResult {
+    pub(super) async fn begin(
+        &mut self,
+        step: &ScenarioRequest,
+        name: Option<String>,
+    ) -> StepResult {
         let nodes = self.destinations(step, self.run.pool.recovery_bound()).await?;
         let node = nodes.first().context("no node serves clients")?;
         self.bind(step.name.as_ref(), &nodes[..1]);

@@ -7,7 +7,7 @@ use squall_checker::history::History;
 use squall_checker::history::mark::RunPhase;
 use squall_nemeses::Fault;
 
-use super::events::{RecordedFault, RecordedRequest, recorded_faults, recorded_requests};
+use super::events::{CitedRequest, RecordedFault, recorded_faults, recorded_requests};
 use super::text::{FaultPhrase, RequestWriter, fault_phrases};
 use crate::plan::replay::NS_PER_MS;
 use crate::plan::{RunPlan, RunWorkload, node_names};
@@ -36,7 +36,7 @@ pub(super) struct RunRecords<'a> {
     history: &'a History,
     nodes: Vec<String>,
     faults: Vec<RecordedFault>,
-    requests: Vec<RecordedRequest>,
+    requests: Vec<CitedRequest>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -215,7 +215,7 @@ impl Draft<'_> {
     }
 
     /// Returns the clause that names `node`, which `word` has chosen.
-    fn name(&mut self, node: &String, word: &str) -> String {
+    fn name(&mut self, node: &str, word: &str) -> String {
         let stem = match word {
             "leader" => "L",
             "follower" => "F",
@@ -225,9 +225,9 @@ impl Draft<'_> {
         let is_taken = self.names.values().any(|name| name == stem);
         let name = if is_taken { format!("{stem}{}", self.n_names) } else { stem.to_owned() };
         if word == "leader" {
-            self.named_leader = Some(node.clone());
+            self.named_leader = Some(node.to_owned());
         }
-        self.names.insert(node.clone(), name.clone());
+        self.names.insert(node.to_owned(), name.clone());
         format!(" as {name}")
     }
 

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use squall_checker::history::History;
 use squall_checker::history::event::{EventProcess, EventType, HistoryEvent};
-use squall_nemeses::{Fault, FaultReceipt, ResolvedFault};
+use squall_nemeses::{Fault, ResolvedFault};
 
+use crate::plan::replay::{recorded_fault, recorded_receipt};
 use crate::plan::scope::recorded_scopes;
 use crate::support::codec;
 
@@ -24,7 +25,7 @@ pub(super) struct RecordedFault {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct RecordedRequest {
+pub(super) struct CitedRequest {
     pub(super) function: String,
     pub(super) key: Option<String>,
     pub(super) argument: Value,
@@ -47,11 +48,9 @@ pub(super) fn recorded_faults(history: &History) -> Option<Vec<RecordedFault>> {
         if faults.iter().any(is_in_bout) {
             continue;
         }
-        let receipt: FaultReceipt =
-            codec::from_value(injection.resolved.as_ref()?.as_json()).ok()?;
         faults.push(RecordedFault {
-            fault: codec::from_value(injection.asked.as_ref()?.as_json()).ok()?,
-            resolved: receipt.resolved,
+            fault: recorded_fault(injection)?,
+            resolved: recorded_receipt(injection)?.resolved,
             program: scopes.get(&injection.id).and_then(|scope| scope.program.clone()),
             began_ns,
             ended_ns: injection.heal_asked_ns.unwrap_or(u64::MAX),
@@ -61,14 +60,14 @@ pub(super) fn recorded_faults(history: &History) -> Option<Vec<RecordedFault>> {
 }
 
 /// Returns the requests in the lines of a counterexample, unless they are too many.
-pub(super) fn recorded_requests(counterexample: &str) -> Vec<RecordedRequest> {
-    let mut requests: Vec<RecordedRequest> = Vec::new();
+pub(super) fn recorded_requests(counterexample: &str) -> Vec<CitedRequest> {
+    let mut requests: Vec<CitedRequest> = Vec::new();
     let mut open = BTreeMap::new();
     for event in counterexample.lines().filter_map(|it| codec::from_json::<HistoryEvent>(it).ok()) {
         let EventProcess::Client(process) = event.process else { continue };
         if event.kind == EventType::Invoke {
             open.insert(process, requests.len());
-            requests.push(RecordedRequest {
+            requests.push(CitedRequest {
                 function: event.f,
                 key: event.key,
                 argument: event.value,

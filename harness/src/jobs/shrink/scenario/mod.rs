@@ -15,8 +15,8 @@ use std::fs::File;
 use squall_checker::history::History;
 
 use self::draft::{DraftStyle, RunRecords};
-use crate::jobs::replay::overrides::{ReplayOverrides, describe_changed_settings};
 use crate::plan::RunPlan;
+use crate::plan::options::overrides::{ReplayOverrides, describe_changed_settings};
 use crate::plan::options::run_options::RunOptions;
 use crate::results::RunDirectory;
 use crate::support::command_line::shell_quote;

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use squall_nemeses::Fault;
 use squall_nemeses::fault::clock::{ClockFault, ClockFaultKind};
 
-use super::events::{RecordedFault, RecordedRequest};
+use super::events::{CitedRequest, RecordedFault};
 use crate::support::codec;
 use crate::support::parse::duration::format_time_ms;
 
@@ -39,7 +39,7 @@ impl RequestWriter {
     }
 
     /// Returns `None` if a scenario has no such request. `is_counter` tells what `add` means.
-    pub(super) fn write(&mut self, request: &RecordedRequest, is_counter: bool) -> Option<String> {
+    pub(super) fn write(&mut self, request: &CitedRequest, is_counter: bool) -> Option<String> {
         let argument = &request.argument;
         if request.function == "txn" {
             let parts = argument.as_array()?.iter().map(|part| self.part_of_transaction(part));

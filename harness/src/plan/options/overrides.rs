@@ -13,7 +13,7 @@ use crate::support::codec;
 use crate::support::exit::usage;
 
 /// Options that shape generated operations.
-pub(super) const LOAD_OPTIONS: [&str; 9] = [
+pub(crate) const LOAD_OPTIONS: [&str; 9] = [
     "--clients",
     "--clients-per-key",
     "--keys-at-once",
@@ -26,7 +26,7 @@ pub(super) const LOAD_OPTIONS: [&str; 9] = [
 ];
 
 /// Options that shape generated faults.
-pub(super) const FAULT_OPTIONS: [&str; 4] =
+pub(crate) const FAULT_OPTIONS: [&str; 4] =
     ["--fault-every", "--fault-for", "--fault-intensity", "--overlap"];
 
 /// Further options that leave the system as it is.
@@ -41,14 +41,14 @@ const RUN_OPTIONS: [&str; 8] = [
     "--program",
 ];
 
-pub(in crate::jobs) struct ReplayOverrides {
-    pub(super) given: RunOptions,
+pub(crate) struct ReplayOverrides {
+    pub(crate) given: RunOptions,
     /// The names of the given options, and any system.
     names: Vec<String>,
 }
 
 impl ReplayOverrides {
-    pub(in crate::jobs) fn parse(args: &[String]) -> Result<ReplayOverrides> {
+    pub(crate) fn parse(args: &[String]) -> Result<ReplayOverrides> {
         let given = RunOptions::parse_for_job(args)?;
         given.refuse_scenario()?;
         let names = given
@@ -60,27 +60,23 @@ impl ReplayOverrides {
         Ok(ReplayOverrides { given, names })
     }
 
-    pub(super) fn has_any(&self, options: &[&str]) -> bool {
+    pub(crate) fn has_any(&self, options: &[&str]) -> bool {
         self.names.iter().any(|name| options.contains(&&**name))
     }
 
-    pub(super) fn keeps_system(&self) -> bool {
+    pub(crate) fn keeps_system(&self) -> bool {
         let others = [&LOAD_OPTIONS[..], &FAULT_OPTIONS, &RUN_OPTIONS].concat();
         self.names.iter().all(|name| others.contains(&&**name))
     }
 
     /// Returns a sentence for each of `options` that was given.
-    pub(super) fn describe_unused(&self, options: &[&str], why: &str) -> Vec<String> {
+    pub(crate) fn describe_unused(&self, options: &[&str], why: &str) -> Vec<String> {
         let given = options.iter().filter(|it| self.has_any(&[it]));
         given.map(|name| format!("`{name}` has no effect, as {why}")).collect()
     }
 
     /// Returns the given options with the history's system and seed, and with no faults by default.
-    pub(in crate::jobs) fn merge(
-        &self,
-        history: &History,
-        stored: Option<&RunPlan>,
-    ) -> Result<RunOptions> {
+    pub(crate) fn merge(&self, history: &History, stored: Option<&RunPlan>) -> Result<RunOptions> {
         let header = history.header.as_ref();
         let mut merged = self.given.clone();
         if let Some(header) = header.filter(|_| merged.test.system.is_none()) {
@@ -141,7 +137,7 @@ fn with_recorded_choices(
 }
 
 /// Returns a sentence for each setting of the `recorded` system that has another value in `replayed`.
-pub(in crate::jobs) fn describe_changed_settings(
+pub(crate) fn describe_changed_settings(
     recorded: &SystemPlan,
     replayed: &SystemPlan,
 ) -> Vec<String> {
@@ -177,7 +173,7 @@ fn settings_by_name(system: &SystemPlan) -> BTreeMap<String, String> {
 }
 
 /// Returns `options` with one more, if the system allows it.
-pub(super) fn with_option_if_possible(options: RunOptions, option: &str) -> RunOptions {
+pub(crate) fn with_option_if_possible(options: RunOptions, option: &str) -> RunOptions {
     let extended = RunOptions::parse(&[option]).map(|more| options.or(&more));
     extended.ok().filter(|it| it.to_plan().is_ok()).unwrap_or(options)
 }
