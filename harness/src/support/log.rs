@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::Layer;
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
@@ -34,7 +35,10 @@ pub(crate) fn to_file(path: &Path) -> Result<()> {
     let file = tracing_subscriber::fmt::layer()
         .with_ansi(false)
         .with_writer(std::sync::Mutex::new(file))
-        .with_filter(LevelFilter::DEBUG);
+        // At DEBUG, the HTTP/2 library logs every frame.
+        .with_filter(
+            Targets::new().with_default(LevelFilter::DEBUG).with_target("h2", LevelFilter::WARN),
+        );
     let terminal = tracing_subscriber::fmt::layer()
         .without_time()
         .with_ansi(anstream::AutoStream::choice(&std::io::stderr()) != anstream::ColorChoice::Never)

@@ -52,7 +52,7 @@ const CASES: &[(&str, i32, &str)] = &[
     ("reply-bad.csv", 2, "reply-bad.csv --fields add=SADD,contains=SISMEMBER`"),
     ("reply-bad.csv --fields add=SADD,contains=SISMEMBER", 1, "result=reply"),
     ("java-map-bad.csv --values alike", 1, "1 of 2 reads"),
-    ("psql-good.txt", 2, "`--fields read=SELECT`"),
+    ("psql-good.txt", 0, "operation types: read, write"),
     ("psql-good.txt --fields read=SELECT", 0, "key=row_key,begin=t_start,end=t_end"),
     ("call-arguments-bad.jsonl", 254, "`--fields result=result`"),
     ("call-arguments-bad.jsonl --fields result=result", 1, "key `a`"),

@@ -24,7 +24,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 const LAG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Limit on the unread writes that each node is asked for again.
-const UNREAD_WRITES_MAX: usize = 4;
+const UNREAD_WRITES_MAX: usize = 8;
 
 /// After a write that it does not return at once, a node gets no other for a time that doubles between
 /// these bounds. A store that commits slowly would otherwise fall ever further behind.
@@ -173,6 +173,14 @@ impl NodeSurvey {
             }
         } else if let Some(same) = self.unread.iter_mut().find(|it| it.key == trial.key) {
             *same = trial;
+        } else if self.effective.is_empty() && self.unread.iter().any(is_alike) {
+            // A store may drop its first write, so the two latest ones are asked for too.
+            let mut alike = self.unread.iter().enumerate().filter(|(_, it)| is_alike(it));
+            if let (Some((second, _)), Some(_)) = (alike.nth(1), alike.next()) {
+                self.unread.remove(second);
+            }
+            self.unread.push(trial);
+            self.unread.truncate(UNREAD_WRITES_MAX);
         } else if !self.unread.iter().chain(&self.effective).any(is_alike) {
             self.unread.push(trial);
             self.unread.truncate(UNREAD_WRITES_MAX);
@@ -213,7 +221,7 @@ impl OpeningExchange<'_> {
         let (mut since_effect, mut n_visits) = (None, 0);
         let short = self.work.operation_timeout.max(SHORT_ATTEMPT_TIMEOUT);
         for member in self.visits() {
-            let is_slow = survey.problem() == Some(SurveyProblem::NoService)
+            let is_slow = survey.effective.is_empty()
                 && survey.nodes.get(&member.id).is_some_and(|it| it.is_unanswered());
             let timeout = if is_slow || !self.is_first { ATTEMPT_TIMEOUT } else { short };
             let may_write = !self.is_first || !survey.is_pausing_writes(&member.id);

@@ -329,3 +329,14 @@ fn no_grpc_status_is_a_definite_failure_unless_the_file_says_so() {
         assert_eq!(outcome, ClientOutcome::Ok(ObservedValue::Nothing));
     }
 }
+
+#[test]
+fn later_writes_are_asked_for_although_the_first_one_was_dropped() {
+    let rules = compile("http", "");
+    let dropped = survey(&rules, &[["200 ", "404 ", "404 ", "404 "]]).unread.remove(0);
+    let mut survey = NodeSurvey::new(TrialObject::Register);
+    for key in ["a", "b", "c", "d"] {
+        survey.record(TrialWrite { key: key.into(), ..dropped.clone() });
+    }
+    assert_eq!(Vec::from_iter(survey.unread.iter().map(|it| &*it.key)), ["a", "c", "d"]);
+}

@@ -32,14 +32,14 @@ pub(in super::super) struct GrpcSchema {
 }
 
 #[derive(Default)]
-struct OpenedFiles {
+struct ProtoSources {
     found: Vec<PathBuf>,
     missing: Vec<String>,
 }
 
 struct ImportResolver {
     roots: Vec<PathBuf>,
-    opened: Rc<RefCell<OpenedFiles>>,
+    opened: Rc<RefCell<ProtoSources>>,
 }
 
 impl GrpcSchema {
@@ -58,11 +58,11 @@ impl GrpcSchema {
         }
         let mut roots = Vec::from_iter(path.ancestors().skip(1).map(Path::to_owned));
         roots.splice(1..1, import_paths.iter().map(|it| normalize(it)));
-        let opened = Rc::<RefCell<OpenedFiles>>::default();
+        let opened = Rc::<RefCell<ProtoSources>>::default();
         let resolver = ImportResolver { roots, opened: Rc::clone(&opened) };
         let mut compiler = Compiler::with_file_resolver(resolver);
         let compiled = compiler.open_file(path.file_name().unwrap_or_default()).map(drop);
-        let OpenedFiles { found, missing } = opened.take();
+        let ProtoSources { found, missing } = opened.take();
         // Only this form of the error has its position.
         match compiled {
             Ok(()) => Ok(GrpcSchema { pool: compiler.descriptor_pool(), files: found }),
