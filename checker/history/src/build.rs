@@ -117,7 +117,9 @@ impl HistoryBuilder {
                 operation.returned_ns = line.time_ns;
                 operation.observed = seen.unwrap_or(ValueId::NONE);
             }
-            EventType::Invoke | EventType::Info => {}
+            EventType::Invoke | EventType::Info => {
+                self.history.unknown_completions.push((complete_line.into(), line.time_ns));
+            }
         }
     }
 

@@ -112,6 +112,8 @@ pub struct History {
     /// null. If it is set, operations store this value as null, so that checkers can always start
     /// from null.
     pub initial: Option<Arc<str>>,
+    /// The line and the time of each completion with an unknown outcome, in order, if the file has them.
+    pub unknown_completions: Vec<(u64, u64)>,
     /// The non-standard fields of the history's lines.
     pub extra_fields: Option<Arc<extra_fields::ExtraFields>>,
     /// Properties of the file that the reader noted, such as missing timestamps.

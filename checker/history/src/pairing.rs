@@ -309,6 +309,7 @@ fn apply_completion(
         }
         EventType::Invoke | EventType::Info => {
             operation.outcome = Outcome::Unknown;
+            history.unknown_completions.push((line_number, line.time));
             // The statements of an SQL transaction are answered before its commit is sent.
             if line.f.as_str() == SQL_FUNCTION {
                 operation.observed = intern_value(history, line.value)?;

@@ -83,6 +83,27 @@ impl RegisterEffect {
     }
 }
 
+/// Says that no client wrote to its key what `read` returned, and where that value was written instead.
+pub fn describe_unwritten_value(history: &History, read: &Operation) -> String {
+    const KEY_CHARS_MAX: usize = 60;
+    let value = RegisterEffect::from_operation(history, read).observed();
+    let value = value.filter(|it| *it != ValueId::NULL);
+    let is_source = |it: &&Operation| {
+        it.key != read.key && value.is_some() && attempted_value(history, it) == value
+    };
+    let mut sources = history.operations.iter().filter(is_source);
+    let Some(write) = sources.next() else { return "no client wrote that value".into() };
+    match history.key(write) {
+        Some(key) if sources.all(|it| it.key == write.key) => format!(
+            "that value was written only to the key `{}`, by process {} at {}",
+            crate::escape::printable(key, KEY_CHARS_MAX),
+            crate::escape::printable(&history.process_name(write.process), KEY_CHARS_MAX),
+            history.format_time(write.invoked_ns, 3)
+        ),
+        _ => "that value was written only to other keys".into(),
+    }
+}
+
 /// Returns the value that a write or compare-and-set tried to store, whatever its outcome.
 #[inline]
 pub fn attempted_value(history: &History, operation: &Operation) -> Option<ValueId> {

@@ -250,7 +250,7 @@ impl<'a> WeakRegisterHistory<'a> {
         let (other, why) = match (later, failed) {
             (Some(later), _) => (Some(later), "before any write of that value began"),
             (None, Some(failed)) => (Some(failed), "whose write had failed"),
-            (None, None) => (None, "but no client wrote that value"),
+            (None, None) => (None, "but no client wrote that value there"),
         };
         self.violation("returned a value that nobody wrote", other, read, |phrases| {
             format!(

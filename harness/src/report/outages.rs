@@ -14,6 +14,7 @@ use squall_checker::check::is_conclusive;
 use squall_checker::history::History;
 use squall_checker::history::mark::RunPhase;
 use squall_checker::history::operation::{KeyId, Operation, Outcome};
+use squall_checker::history::time_mapping::TimeMapping;
 use squall_checker::history::timeline::Timeline;
 use squall_checker::sorting::LightSort as _;
 
@@ -59,7 +60,7 @@ struct OperationTiming<'a> {
     invoked_ns: u64,
     /// Completion time, or the invocation time if the outcome is unknown.
     ended_ns: u64,
-    /// When the client stopped waiting, which is estimated if the outcome is unknown.
+    /// When the client stopped waiting.
     waited_until_ns: u64,
     is_answered: bool,
     /// Whether the node refused the request, or could not be reached.
@@ -157,7 +158,7 @@ impl OutageStats {
     ) -> Option<OutageStats> {
         attempts.light_sort_by_key(|attempt| attempt.invoked_ns);
         let first_ns = attempts.first()?.invoked_ns;
-        let end_ns = attempts.iter().map(|attempt| attempt.ended_ns).max()?;
+        let end_ns = attempts.iter().map(|attempt| attempt.waited_until_ns).max()?;
         let answered = || attempts.iter().filter(|attempt| attempt.is_answered);
         let mut answers: Vec<&OperationTiming<'_>> = answered().collect();
         answers.light_sort_by_key(|answer| answer.ended_ns);
@@ -172,7 +173,8 @@ impl OutageStats {
         beginnings.light_sort_by_key(|attempt| attempt.invoked_ns);
         let mut result = OutageStats::default();
         let (mut longest_ns, mut total_ns, mut counted_until_ns) = (0, 0, 0);
-        for &OperationTiming { invoked_ns, ended_ns, is_rejected, .. } in beginnings {
+        for attempt in beginnings {
+            let OperationTiming { invoked_ns, ended_ns, is_rejected, .. } = *attempt;
             if invoked_ns < counted_until_ns {
                 continue;
             }
@@ -184,6 +186,9 @@ impl OutageStats {
                 continue;
             }
             let until_ns = next_answer.map_or(end_ns, |answer| answer.ended_ns).max(invoked_ns);
+            if is_rejected && health.is_lone_refusal(attempt, until_ns) {
+                continue;
+            }
             let length_ns = until_ns - invoked_ns;
             // The store was serving the next answered operation while this attempt was pending, as
             // when only a follower refuses. This always holds for an attempt that is itself
@@ -228,11 +233,17 @@ impl OutageStats {
     }
 }
 
-/// Returns when the client stopped waiting. A history keeps only the line of an unknown outcome, so
-/// the next invocation after that line stands for its time.
+/// Returns when the client stopped waiting. If the file has only the line of an unknown outcome, the
+/// next invocation after that line stands for its time.
 fn waited_until_ns(history: &History, operation: &Operation) -> u64 {
     let estimate_ns = || {
         let line = operation.complete_line().filter(|line| *line > operation.invoke_line())?;
+        let recorded = &history.unknown_completions;
+        if matches!(history.moments, TimeMapping::Recorded)
+            && let Ok(index) = recorded.binary_search_by_key(&line, |(line, _)| *line)
+        {
+            return Some(recorded[index].1);
+        }
         let n_earlier = history.operations.partition_point(|it| it.invoke_line() < line);
         history.operations.get(n_earlier).map(|next| next.invoked_ns)
     };

@@ -23,7 +23,11 @@ impl Report {
         }
         let caveat = self.judgement.notes.iter().find(|it| **it == Note::StrictDiskRules);
         RunOutcome {
-            causes: self.describe_causes(),
+            causes: self
+                .describe_causes()
+                .into_iter()
+                .chain(self.describe_decisive_loss())
+                .collect(),
             caveat: caveat.map(|it| to_sentence(&it.to_string().replace('`', ""))),
             ..outcome
         }

@@ -3,6 +3,7 @@
 
 mod chromium;
 mod report;
+mod site;
 
 use std::path::PathBuf;
 

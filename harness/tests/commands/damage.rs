@@ -152,3 +152,15 @@ fn a_durable_set_has_one_verdict_in_whichever_order_it_is_read() {
         }
     }
 }
+
+#[test]
+fn the_cause_fits_the_records() {
+    for (file, part) in [
+        ("late-ack.jsonl", "partition (isolate-one n1) from 3.641 s"),
+        ("read-after-blamed-fault.jsonl", "power (n1, n2, n3) from 45.281 s"),
+        ("crossed.jsonl", "that value was written only to the key `right`"),
+    ] {
+        let (code, text, _) = check(file);
+        assert!(code == 1 && text.contains(part) && !text.contains("candidates"), "{file}: {text}");
+    }
+}

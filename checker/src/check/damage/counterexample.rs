@@ -451,7 +451,7 @@ impl<'a> Explainer<'_, 'a> {
         };
         let (explanation, label) = match write.as_ref().map(acknowledged) {
             None => (
-                format!("{the_read} returned {shown}, which no write had stored"),
+                format!("{the_read} returned {shown}, which no write had stored there"),
                 format!("returned {shown}"),
             ),
             Some((writer, time)) if object.is_collection => (

@@ -11,6 +11,9 @@ use crate::history::operation::{Operation, Outcome};
 use crate::seconds::seconds;
 use crate::verdict::Verdict;
 
+/// This many failed writes in a row before the first fault show that no fault stopped them.
+const EARLY_FAILURES_MIN: usize = 20;
+
 const PROMISE: RecoveryPromise = RecoveryPromise {
     field: "accepts_writes_again",
     is_in_header: |header| header.accepts_writes_again,
@@ -67,6 +70,17 @@ impl ServiceHistory<'_> {
             seconds(waited_ns),
             describe_fault_nearest_to(self.timeline, last.returned_ns)
         );
+        let failed_early =
+            |it: &&Operation| it.invoked_ns > last.returned_ns && it.invoked_ns < self.faults_ns;
+        let n_early = self.history.operations.iter().filter(failed_early).filter(is_write).count();
+        if !is_proved && n_early >= EARLY_FAILURES_MIN {
+            let message = format!(
+                "writes stopped succeeding at {}, before any fault, so recovery was not tested; \
+                 the store or its clients may be too slow for the timeout",
+                seconds(last.returned_ns)
+            );
+            return Some(RuleFinding::new(PROMISE.rule, PROMISE.unproved, message));
+        }
         let errors = self.nodes.iter().filter_map(|node| {
             let error = probes
                 .iter()

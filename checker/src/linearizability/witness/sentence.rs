@@ -6,6 +6,7 @@ use super::{Certificate, RegisterOpRef, SHOWN_CHARS_MAX, value_json};
 use crate::escape::printable;
 use crate::history::History;
 use crate::history::operation::{OpFunction, Operation};
+use crate::history::register_effect::describe_unwritten_value;
 use crate::history::values::ValueId;
 use crate::seconds::fewest_digits;
 use crate::sorting::LightSort as _;
@@ -121,7 +122,10 @@ impl CertificateExplainer<'_> {
                 );
             }
             Certificate::PhantomRead { read } => {
-                return format!("{}, but no client wrote that value", self.describe_read(read));
+                let origin =
+                    self.operation(read).map(|it| describe_unwritten_value(self.history, it));
+                let origin = origin.unwrap_or_else(|| "no client wrote that value".into());
+                return format!("{}, but {origin}", self.describe_read(read));
             }
             Certificate::RefusedWriteRead { read, write }
             | Certificate::ReadFromTheFuture { read, write } => (read, write),

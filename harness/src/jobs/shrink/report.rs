@@ -137,10 +137,12 @@ pub(crate) fn describe_fault(injection: &FaultInjection) -> String {
     let FaultInjection { at_ms, for_ms, when, fault, struck: targets, .. } = injection;
     let nodes = targets.as_ref().map(|targets| targets.nodes.join(", ")).unwrap_or_default();
     let step = injection.episode.clone().unwrap_or_default();
+    let is_verb = ["kill", "pause", "wipe"].contains(&fault.kind());
+    let preposition = if is_verb { "" } else { " on" };
     let on = match step.on {
-        Some(target) => format!(" {target}"),
+        Some(target) => format!("{preposition} {target}"),
         None if nodes.is_empty() => String::new(),
-        None => format!(" {nodes}"),
+        None => format!("{preposition} {nodes}"),
     };
     if injection.after_final_reads {
         return format!("{}{on} after the final reads", fault.kind());
@@ -157,6 +159,7 @@ pub(crate) fn describe_fault(injection: &FaultInjection) -> String {
     let end = match (step.until, fault) {
         (Some(condition), _) => format!("until {condition}"),
         (None, Fault::Rounds(_)) => format!("for at most {:.1} s", seconds(*for_ms)),
+        (None, _) if *for_ms < 100 => format!("for {for_ms} ms"),
         (None, _) => format!("for {:.1} s", seconds(*for_ms)),
     };
     // Other steps refer to this one by its id.

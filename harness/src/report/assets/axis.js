@@ -39,6 +39,7 @@ async function unpack() {
   for (let i = 0; i < n; i++) next[ops.client[i] + 1]++;
   for (let client = 1; client < next.length; client++) next[client] += next[client - 1];
   const part = (use) => new Float32Array(n).map((_, i) => Math.min(0.999, Math.max(0, use(i))));
+  ops.longest = 10 * 10 ** (latency.reduce((a, b) => (a > b ? a : b), 0) / 32);
   ops.row = { // how far down in each lane, as a part of its height
     throughput: new Float32Array(n),
     latency: part((i) => (191.5 - latency[i]) / 160), // from 10 s to 0.1 ms
@@ -60,7 +61,8 @@ const clip = (time) => Math.min(width - RIGHT, Math.max(LEFT, x(time)));
 const timeAt = (px) => view.from + ((px - LEFT) / plot()) * (view.to - view.from);
 const count = (number) => String(Math.round(number)).replace(/\B(?=(\d{3})+$)/g, '\u202f');
 const seconds = (at, digits) => `${((axis.origin + at) / 1e6).toFixed(digits)} s`;
-const lasted = (us) => (us < 1e6 ? `${+(us / 1e3).toPrecision(2)} ms` : `${(us / 1e6) | 0} s`);
+const rounded = (number) => +number.toPrecision(2);
+const lasted = (us) => (us < 995e3 ? `${rounded(us / 1e3)} ms` : `${rounded(us / 1e6)} s`);
 function write(text, px, py, color, align = 'left', weight = 400) {
   pen.font = `${weight} 11.5px system-ui, sans-serif`;
   [pen.textAlign, pen.textBaseline, pen.fillStyle] = [align, 'middle', colors[color]];
@@ -129,7 +131,7 @@ const draws = {
   clients(lane, range, few) {
     const rows = Math.min(axis.clients.length, lane.height), each = lane.height / rows;
     if (!few) return heat(lane, 2, rows, range, rarest);
-    for (let i = first(view.from - 2e6); i < range[1]; i++) {
+    for (let i = first(view.from - ops.longest); i < range[1]; i++) {
       const left = clip(ops.at[i]), wide = clip(ops.at[i] + took(i)) - left;
       const color = i === picked ? 'ink' : OUTCOMES[ops.outcome[i]];
       const y = lane.top + ops.row.clients[i] * lane.height - each / 2;
@@ -137,11 +139,16 @@ const draws = {
     }
   },
 };
-function drawBar({ from, to, y, height, color, label = '' }) {
+function drawBar({ from, to, y, height, color, label = '' }, written) {
   if (to < view.from || from > view.to) return;
   const left = clip(from), wide = clip(to) - left, middle = y + height / 2;
   fill(color, left, y, Math.max(2, wide), height);
-  if (from === to) write(label, left + 7, middle, color, 'left', 600); // a moment has it beside
+  if (from === to && label) { // a moment has its label beside it, unless another is there
+    const end = left + 14 + label.length * 7;
+    if (written.some((it) => it.y === y && it.left < end && left < it.end)) return;
+    written.push({ y, left, end });
+    write(label, left + 7, middle, color, 'left', 600);
+  }
   const letters = Math.floor((wide - 8) / 6.6), inside = color === 'line' ? 'ink' : 'panel';
   if (letters < 2 || height < 11) return;
   const short = label.length > letters ? `${label.slice(0, letters - 1)}…` : label;
@@ -156,7 +163,7 @@ function drawTop() {
   });
   pen.strokeStyle = colors.ink;
   pen.strokeRect(at(view.from), 0.5, Math.max(3, at(view.to) - at(view.from)), STRIP);
-  const gap = (view.to - view.from) / Math.min(10, plot() / 70); // labels must not touch
+  const gap = (view.to - view.from) / Math.min(10, plot() / 85); // labels must not touch
   const power = 10 ** Math.floor(Math.log10(gap));
   const step = power * [1, 2, 5, 10].find((factor) => factor * power >= gap);
   const digits = Math.min(6, Math.max(0, 6 - Math.floor(Math.log10(step))));
@@ -182,7 +189,8 @@ function draw() {
   }
   for (const { y, text, color: name } of axis.labels) write(text, LEFT - 8, y, name, 'right');
   axis.faults.forEach(([from, to]) => shade('fault', clip(from), clip(to), 0.05));
-  axis.bars.forEach(drawBar);
+  const written = [];
+  axis.bars.forEach((bar) => drawBar(bar, written));
   let end = 0, shaded = 0; // names that would touch are left out, and shades never add up
   for (const { from, to, label } of [...axis.flags].sort((a, b) => a.from - b.from)) {
     if (to < view.from || from > view.to) continue;
@@ -196,114 +204,3 @@ function draw() {
   find('range').textContent = `${seconds(view.from, 3)} to ${seconds(view.to, 3)}, ${
     count(inView)} operations`;
 }
-// Moving, choosing and links.
-function go(from, to) {
-  const span = Math.min(axis.length, Math.max(20, to - from));
-  view.from = Math.min(axis.length - span, Math.max(0, from));
-  view.to = view.from + span;
-  frame ||= requestAnimationFrame(draw);
-  clearTimeout(rest); // the link follows once the picture rests, so that Back still leaves
-  const stretch = [view.from, view.to].map((at) => (axis.origin + at) / 1e6).join('-');
-  const link = `#t=${stretch}${picked < 0 ? '' : `&op=${ops.number[picked]}`}`;
-  rest = setTimeout(() => window.history.replaceState(null, '', link), 150);
-}
-const move = (part) => go(...[view.from, view.to].map((at) => at + (view.to - view.from) * part));
-const zoom = (factor, middle = (view.from + view.to) / 2) => (
-  go(middle - (middle - view.from) * factor, middle + (view.to - middle) * factor));
-const did = (i) => (ops.told?.[i] || axis.functions[Math.floor(ops.kind[i] / 6)]);
-const describe = (i) => `operation ${ops.number[i]}: ${did(i)}, ${OUTCOMES[ops.outcome[i]]
-} after about ${lasted(took(i))}, invoked at ${seconds(ops.at[i], 6)}`;
-function pick(i) {
-  picked = i;
-  const command = `${axis.show} --op ${ops.number[i]}`;
-  said.textContent = i < 0 ? '' : `${describe(i)}. Details: ${command}`;
-}
-function follow() {
-  const link = new URLSearchParams(window.location.hash.slice(1));
-  const i = ops.number.indexOf(+link.get('op'));
-  const [from, to] = (link.get('t') || '').split('-').map((text) => text * 1e6 - axis.origin);
-  if (i >= 0) pick(i);
-  if (to > from) go(from, to); else if (i >= 0) go(ops.at[i] - 5e4, ops.at[i] + took(i) + 5e4);
-  if (to > from || i >= 0) find('when').scrollIntoView();
-}
-const keys = {
-  v() {
-    flag = (flag + 1) % (axis.flags.length || 1);
-    const { from, to, operation } = axis.flags[flag] || { from: 0, to: axis.length };
-    pick(ops.number.indexOf(operation));
-    go(from - (to - from) / 2 - 1e4, to + (to - from) / 2 + 1e4);
-  },
-  n() {
-    const later = axis.faults.find(([from]) => from > view.from + 1e6) || axis.faults[0];
-    if (later) go(later[0] - 1e6, later[1] + 1e6);
-  },
-  ArrowLeft: () => move(-1 / 8), ArrowRight: () => move(1 / 8),
-  '+': () => zoom(0.6), '-': () => zoom(1 / 0.6),
-  0() { pick(-1); go(0, axis.length); },
-};
-function nearest(px, py) { // operation whose point or bar is there
-  const { top, height, draws: name } = axis.lanes.find((is) => py < is.top + is.height) || {};
-  const isBar = name === 'clients', to = isBar || name === 'latency' ? first(timeAt(px + 5)) : 0;
-  let best = -1, closest = 9;
-  for (let i = Math.max(first(timeAt(px) - 2e6), to - 50000); i < to; i++) {
-    const from = x(ops.at[i]), end = isBar ? x(ops.at[i] + took(i)) : from;
-    const below = top + ops.row[name][i] * height - py;
-    const away = Math.hypot(Math.max(from - px, px - end, 0), below);
-    if (away < closest) [best, closest] = [i, away];
-  }
-  return best;
-}
-canvas.addEventListener('pointermove', ({ offsetX: px, offsetY: py }) => {
-  if (drag) {
-    drag.moved ||= Math.abs(px - drag.px) > 3;
-    const whole = (at) => ((at - LEFT) / plot()) * axis.length, by = timeAt(drag.px) - timeAt(px);
-    if (drag.moved && drag.strip) go(whole(Math.min(px, drag.px)), whole(Math.max(px, drag.px)));
-    else if (drag.moved) go(drag.from + by, drag.to + by);
-  }
-  cursor.hidden = tip.hidden = px < LEFT || py <= STRIP;
-  const at = timeAt(px), near = (4 * (view.to - view.from)) / plot(), i = nearest(px, py);
-  const isAt = ({ from, to, y, height }) => from - near <= at && at <= to + near
-    && (y < axis.lanes[1].top - 20 || (y <= py && py <= y + height)); // faults are told everywhere
-  const told = axis.bars.filter((bar) => bar.tip && isAt(bar)).slice(0, 8).map((bar) => bar.tip);
-  tip.textContent = [seconds(at, 6), ...told, i < 0 ? '' : describe(i)].join('\n');
-  cursor.style.left = tip.style.left = `${px}px`;
-  tip.style.transform = `translate(${px > width / 2 ? '-102%' : '14px'}, ${py + 14}px)`;
-});
-canvas.addEventListener('pointerdown', ({ offsetX: px, offsetY: py, pointerId }) => {
-  drag = { px, ...view, strip: py <= STRIP };
-  canvas.setPointerCapture(pointerId);
-});
-canvas.addEventListener('pointerup', ({ offsetX: px, offsetY: py }) => {
-  if (!drag.moved) { pick(nearest(px, py)); go(view.from, view.to); }
-  drag = null;
-});
-canvas.addEventListener('pointerleave', () => { cursor.hidden = tip.hidden = true; });
-canvas.addEventListener('wheel', (event) => { // the page scrolls unless the picture was chosen
-  if (!event.ctrlKey && document.activeElement !== canvas) return;
-  event.preventDefault();
-  zoom(Math.exp(event.deltaY * 0.002), timeAt(event.offsetX));
-});
-document.addEventListener('keydown', (event) => {
-  if (!keys[event.key] || event.ctrlKey || event.metaKey || event.altKey) return;
-  event.preventDefault();
-  keys[event.key]();
-  const { top } = canvas.getBoundingClientRect(); // who asks for a moment wants to see it
-  if ('vn'.includes(event.key) && Math.abs(top) > 500) find('when').scrollIntoView();
-});
-document.querySelectorAll('.panel').forEach((panel) => { // on a phone, a proof is cut off
-  const red = panel.querySelector('svg .bad')?.getBoundingClientRect(), { clientWidth } = panel;
-  if (red) panel.scrollLeft += red.left - panel.getBoundingClientRect().left - clientWidth / 2;
-});
-document.addEventListener('click', ({ target }) => keys[target.dataset.key]?.());
-unpack().then(() => {
-  document.documentElement.classList.add('drawn');
-  new ResizeObserver(draw).observe(canvas.parentElement);
-  window.matchMedia('(prefers-color-scheme: dark)').addEventListener('change', draw);
-  window.addEventListener('hashchange', follow);
-  draw();
-  follow();
-  document.documentElement.dataset.ready = Math.round(performance.now());
-}).catch(({ message }) => { // the still picture and all tables stand without the operations
-  said.textContent = `The operations in this file are corrupt: ${message}.`;
-  document.documentElement.dataset.damaged = message;
-});

@@ -1,6 +1,6 @@
 //! Lays out the timeline of a run: eight lanes under one time scale.
 //!
-//! The layout is computed once, here. The script (assets/axis.js) draws the time range that the
+//! The layout is computed once, here. The script (assets/axis*.js) draws the time range that the
 //! user selects; [`static_svg`] draws the whole run, for printing and for browsers without scripts.
 //! [`lanes`] fills the lanes, and [`rows`] and [`columns`] encode the operations.
 

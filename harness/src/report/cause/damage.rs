@@ -240,7 +240,9 @@ impl DamageTotal {
     pub(in crate::report) fn headline(&self) -> String {
         let least = if self.at_least { "at least " } else { "" };
         let (noun, what) = match self.kind {
-            DamageKind::UnwrittenValue => ("read", " returned a value that no write had stored"),
+            DamageKind::UnwrittenValue => {
+                ("read", " returned a value that no write had stored there")
+            }
             DamageKind::LostWrite => ("acknowledged write", " lost"),
             _ if self.windows.iter().any(DamageWindow::has_stale_read) => ("stale read", ""),
             _ => ("outdated read", ", perhaps of lost writes"),
@@ -292,7 +294,7 @@ impl DamageTotal {
         let (keys, missing) = (keys.unwrap_or_default(), missing.unwrap_or_default());
         match self.kind {
             DamageKind::UnwrittenValue => {
-                format!("{} returned a value that no write had stored", share("read"))
+                format!("{} returned a value that no write had stored there", share("read"))
             }
             DamageKind::LostWrite => {
                 format!("{} {was} lost{windows}{keys}{missing}", share("acknowledged write"))

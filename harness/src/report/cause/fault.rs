@@ -4,6 +4,8 @@
 //! node in a bad state when it ends. Each of these predicts that the damage begins or ends at one of
 //! the fault's edges. The weights were fitted to runs with a known cause (docs/benchmarks.md).
 
+mod fit;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
@@ -70,7 +72,9 @@ pub(super) struct ViolationSite<'a> {
     pub(super) nodes: BTreeSet<&'a str>,
     /// The nodes of the other operations.
     pub(super) other_nodes: BTreeSet<&'a str>,
-    /// When the first write involved returned.
+    /// When the first write involved was sent, from which on it was at risk.
+    pub(super) sent_ns: u64,
+    /// When it returned.
     pub(super) written_ns: u64,
     /// When the first and the last affected operation returned: a write that vanished, or an
     /// operation with a wrong result.
@@ -80,8 +84,12 @@ pub(super) struct ViolationSite<'a> {
     pub(super) intact_ns: u64,
     /// The earliest such time among the writes.
     pub(super) first_intact_ns: u64,
+    /// For each node, the last invocation by which it showed all of the lost writes that are sampled.
+    pub(super) shown_ns: BTreeMap<&'a str, u64>,
     /// When a result first revealed the damage.
     pub(super) found_ns: u64,
+    /// The node whose process ended, if that is the violation.
+    pub(super) crashed_node: Option<&'a str>,
     pub(super) is_loss: bool,
     /// Whether lost writes had been read, and none was missed until the last had been acknowledged.
     pub(super) is_sudden: bool,
@@ -90,6 +98,17 @@ pub(super) struct ViolationSite<'a> {
 }
 
 impl ViolationSite<'_> {
+    /// Returns this site as if a slow write had taken effect when it was sent.
+    fn when_sent(&self) -> Option<Self> {
+        let is_slow = self.is_loss && self.written_ns.saturating_sub(self.sent_ns) > LAG_NS;
+        let last_ns = if self.n_affected == 1 { self.sent_ns } else { self.affected_ns.1 };
+        is_slow.then(|| ViolationSite {
+            written_ns: self.sent_ns,
+            affected_ns: (self.sent_ns, last_ns),
+            ..self.clone()
+        })
+    }
+
     /// Returns whether a leader change is close enough to belong to the damage. It can destroy
     /// earlier writes, but cannot spoil results that were already returned.
     fn is_near(&self, takeover: &LeaderTakeover) -> bool {
@@ -225,21 +244,32 @@ impl<'a> RunFaults<'a> {
     /// Names the fault behind one violation. If it may be a loss or a stale read, it has two `sites`.
     pub(super) fn attribute(&self, sites: &[ViolationSite<'_>]) -> FaultAttribution {
         let Some(site) = sites.first() else { return FaultAttribution::default() };
-        let removal = || sites.iter().find_map(|site| self.removal_behind(site));
         let version_change = self.version_change_behind(site);
-        if let Some(change) = version_change.or_else(removal).or_else(|| self.bout_behind(site)) {
-            let likely_fault = Some(SuspectFault::new(change));
+        let evident = version_change
+            .or_else(|| sites.iter().find_map(|site| self.removal_behind(site)))
+            .or_else(|| self.restart_behind(site))
+            .or_else(|| self.bout_behind(site))
+            .or_else(|| sites.iter().find_map(|site| self.cut_behind_late_writes(site)));
+        if let Some(fault) = evident {
+            let likely_fault = Some(SuspectFault::new(fault));
             let is_version_change = version_change.is_some();
             return FaultAttribution { likely_fault, is_version_change, ..Default::default() };
         }
-        let weigh = |fault| sites.iter().map(|site| self.weigh_with_pauses(fault, site)).sum();
-        let weighed = self.begun_by(site.found_ns).map(|it| (weigh(it), it));
+        let weigh =
+            |fault| sites.iter().map(|site| self.weigh_over_time_at_risk(fault, site)).sum();
+        let mut suspects = Vec::from_iter(self.begun_by(site.found_ns));
+        let fits =
+            |fault: &InjectionRecord| sites.iter().any(|site| !self.is_acquitted(fault, site));
+        // Without any suspect, the report would say that the damage preceded the faults.
+        let has_suspect = suspects.iter().any(|it| fits(it));
+        suspects.retain(|it| fits(it) || !has_suspect);
+        let weighed = suspects.into_iter().map(|it| (weigh(it), it));
         let mut weighed: Vec<(f64, &InjectionRecord)> = weighed.collect();
         weighed.sort_by(|one, other| other.0.total_cmp(&one.0));
         let Some(&(best, first)) = weighed.first() else { return FaultAttribution::default() };
         let n_close = weighed.iter().filter(|(weight, _)| weight * MARGIN > best).count();
-        let is_recent = site.written_ns <= self.recovery_ns(first).1.saturating_add(LINGER_NS)
-            || self.takeovers.iter().any(|it| has_deposed(first, it));
+        let is_recent = site.sent_ns <= self.recovery_ns(first).1.saturating_add(LINGER_NS)
+            || self.has_left_deposed_leader(first, site);
         // Faults that last long fit no edge of the damage, and may still be what it needs.
         let is_lasting = |it: &InjectionRecord| {
             (is_background(it) || is_clock(it))
@@ -253,8 +283,11 @@ impl<'a> RunFaults<'a> {
             });
         let has_rival = self.fits_loosely(first, site)
             && weighed.iter().any(|(_, it)| site.may_be_lost_to_power_failure(it));
-        let is_clear =
-            n_close == 1 && best >= WEIGHT_MIN && is_recent && !is_outlasted && !has_rival;
+        let is_strong = has_suspect && best >= WEIGHT_MIN;
+        let is_clear = n_close == 1 && is_strong && is_recent && !is_outlasted && !has_rival;
+        let sole = if has_suspect && !is_clear { self.sole_direct_cause(site) } else { None };
+        let first = sole.unwrap_or(first);
+        let is_clear = is_clear || sole.is_some();
         // A list must not omit the cause, so it also has the faults that fit less well.
         let listed = weighed.iter().enumerate().filter(|(rank, (weight, it))| {
             let fits = *rank < CANDIDATES_MAX && weight * MARGIN * MARGIN > best;
@@ -267,6 +300,19 @@ impl<'a> RunFaults<'a> {
             leader_change: self.find_leader_change(site, is_clear.then_some(first)).cloned(),
             is_version_change: false,
         }
+    }
+
+    /// Returns whether `fault` deposed one of the site's nodes, and no election followed until the
+    /// writes. Such a node may act on its old state long after the fault.
+    fn has_left_deposed_leader(&self, fault: &InjectionRecord, site: &ViolationSite<'_>) -> bool {
+        let last = self.takeovers.iter().rfind(|it| it.time_ns <= site.sent_ns);
+        last.is_some_and(|it| has_deposed(fault, it) && site.nodes.contains(&*it.from))
+    }
+
+    /// A write is at risk from the moment that it is sent until it returns.
+    fn weigh_over_time_at_risk(&self, fault: &InjectionRecord, site: &ViolationSite<'_>) -> f64 {
+        let when_sent = site.when_sent().map_or(0.0, |it| self.weigh_with_pauses(fault, &it));
+        self.weigh_with_pauses(fault, site).max(when_sent)
     }
 
     /// If `cause` singles out a power failure, returns when the previous one of the same nodes began.
@@ -345,6 +391,10 @@ impl<'a> RunFaults<'a> {
             .filter(|it| has_deposed(it, takeover) && !is_background(it) && !is_clock(it));
         let is_unclear =
             rivals.count() != 1 || deposer.is_some_and(|it| start_ns(it).0 > site.found_ns);
+        let is_acquitted = deposer.is_some_and(|it| self.is_acquitted(it, site));
+        if is_acquitted {
+            return self.attribute(std::slice::from_ref(site));
+        }
         if holder.is_none() && is_unclear || self.version_change_behind(site).is_some() {
             return FaultAttribution {
                 leader_change,
@@ -418,7 +468,10 @@ impl<'a> RunFaults<'a> {
             true => self.deposer(it).is_some_and(|deposer| deposer.id == fault.id),
             false => has_deposed(fault, it),
         };
-        let has_failover = self.takeovers.iter().any(|it| is_cause(it) && !is_over(it));
+        let is_survived =
+            site.is_loss && self.was_survived(fault, site.first_intact_ns, site.found_ns);
+        let has_failover =
+            !is_survived && self.takeovers.iter().any(|it| is_cause(it) && !is_over(it));
         let family = FaultNeed::candidates_for(&fault.kind)[0];
         // A former leader may show its writes for a while after their fate is sealed.
         let intact_ns = if has_failover { last_ns } else { site.intact_ns };

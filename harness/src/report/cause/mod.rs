@@ -7,6 +7,7 @@ mod keys;
 mod onset;
 mod requests;
 mod rounds;
+mod sightings;
 mod symptoms;
 mod takeovers;
 #[cfg(test)]
@@ -15,6 +16,8 @@ mod upgrade;
 mod weaker;
 mod windows;
 mod wording;
+
+use std::collections::BTreeMap;
 
 use serde::Serialize;
 use squall_checker::check::damage::{FollowedWrite, MissOutcome, ViolationAccount, WriteFate};
@@ -304,7 +307,10 @@ fn site_of_finding<'a>(
     Some(ViolationSite {
         nodes: nodes.collect(),
         other_nodes: cited.iter().filter_map(|it| history.node(it)).collect(),
+        sent_ns: written_ns,
         written_ns,
+        shown_ns: BTreeMap::new(),
+        crashed_node: exit.map(|(node, _)| node),
         affected_ns: (last_ns, last_ns),
         n_affected: 1,
         intact_ns: last_ns,

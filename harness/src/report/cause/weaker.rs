@@ -21,7 +21,7 @@ impl ViolationDiagnosis {
         }
         if kept.is_empty() {
             self.is_weaker_check_useful =
-                self.damage.has_stale_reads() && !self.damage.has_lost_writes();
+                self.damage.has_stale_reads() && self.damage.totals().count() == 1;
             return;
         }
         let mut options = *options;

@@ -83,7 +83,14 @@ pub(super) fn site_of_misses<'a>(
         is_spread: nodes.len() != 1,
         nodes,
         other_nodes,
+        sent_ns: misses.iter().map(|it| it.write.invoked_ns).min().unwrap_or_default(),
         written_ns,
+        shown_ns: if is_loss {
+            super::sightings::last_sightings_ns(history, misses)
+        } else {
+            BTreeMap::new()
+        },
+        crashed_node: None,
         affected_ns,
         n_affected: misses.len(),
         intact_ns,
@@ -139,6 +146,7 @@ impl<'a> WindowFinder<'a> {
             }
         }
         let mut by_failover: BTreeMap<Option<usize>, Vec<MissedWrite<'_>>> = BTreeMap::new();
+        let mut by_cut: BTreeMap<u64, Vec<MissedWrite<'_>>> = BTreeMap::new();
         let mut latest: BTreeMap<Option<&str>, (u64, Option<usize>)> = BTreeMap::new();
         for miss in self
             .missed
@@ -146,6 +154,10 @@ impl<'a> WindowFinder<'a> {
             .iter()
             .filter(|it| it.outcome == MissOutcome::Lost || !is_always_stale)
         {
+            if let Some(cut) = self.find_cut_behind(miss) {
+                by_cut.entry(cut).or_default().push(*miss);
+                continue;
+            }
             let (node, written_ns) = (self.history.node(miss.write), returned_ns(miss.write));
             let previous =
                 latest.get(&node).filter(|it| written_ns <= it.0.saturating_add(LOSS_GAP_NS));
@@ -178,8 +190,23 @@ impl<'a> WindowFinder<'a> {
             misses.sort_by_key(|it| it.write.invoked_ns);
             windows.extend(self.build_window(&misses, attribute(&misses), true));
         }
+        for misses in by_cut.into_values() {
+            let site = self.loss_site(&misses[..1]);
+            let cause = self.faults.attribute(std::slice::from_ref(&site));
+            windows.extend(self.build_window(&misses, (cause, site.found_ns), true));
+        }
         windows.sort_by_key(|window| window.from_ns);
         windows
+    }
+
+    /// Returns the id of the fault during which a cut-off node held the lost write of `miss`.
+    fn find_cut_behind(&self, miss: &MissedWrite<'_>) -> Option<u64> {
+        let took_ns = returned_ns(miss.write).saturating_sub(miss.write.invoked_ns);
+        if miss.outcome != MissOutcome::Lost || took_ns < REPLICATION_NS {
+            return None;
+        }
+        let site = site_of_misses(self.history, &[*miss], true);
+        self.faults.cut_behind_late_writes(&site).map(|fault| fault.id)
     }
 
     /// Returns the position of the leader change that lost the write of `miss`. The node that
@@ -211,7 +238,8 @@ impl<'a> WindowFinder<'a> {
         deposed.into_iter().chain(next).find(|at| {
             let Some(fault) = self.faults.deposer(&takeovers[*at]) else { return false };
             let is_of_successor = self.history.node(miss.read) == Some(&takeovers[*at].to);
-            !has_survivor(node.filter(|_| is_own(at)), written_ns, start_ns(fault).0)
+            !self.faults.was_survived(fault, miss.intact_ns, returned_ns(miss.read))
+                && !has_survivor(node.filter(|_| is_own(at)), written_ns, start_ns(fault).0)
                 && (is_of_successor
                     || self.observed_ns(miss).is_none_or(|ns| ns >= start_ns(fault).0))
         })

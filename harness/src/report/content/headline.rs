@@ -4,7 +4,7 @@
 use squall_checker::check::Rule;
 use squall_checker::history::History;
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
-use squall_checker::history::register_effect::attempted_value;
+use squall_checker::history::register_effect::{attempted_value, describe_unwritten_value};
 use squall_checker::history::timeline::Timeline;
 use squall_checker::linearizability::LinearizabilityWitness;
 use squall_checker::note::Note;
@@ -47,9 +47,10 @@ fn describe_register_anomaly(
         let writes = on_key.filter(|it| attempted_value(history, it) == read.observed());
         let mut outcomes = writes.map(|write| write.outcome);
         return match (outcomes.next(), outcomes.next()) {
-            (None, _) if seen != "null" => {
-                Some(format!("{reader} read {seen}, which no client ever wrote."))
-            }
+            (None, _) if seen != "null" => Some(format!(
+                "{reader} read {seen}, but {}.",
+                describe_unwritten_value(history, read)
+            )),
             (Some(Outcome::Fail), None) => {
                 Some(format!("{reader} read {seen}, although the write of {seen} had failed."))
             }

@@ -10,7 +10,7 @@ mod suggestions;
 use serde::Serialize;
 use squall_checker::check::assertions::AssertionOutcome;
 use squall_checker::check::evidence::RunEvidence;
-use squall_checker::check::{CheckResult, ViolationClass, checked_history};
+use squall_checker::check::{CheckResult, Rule, ViolationClass, checked_history, crash_times};
 use squall_checker::history::History;
 use squall_checker::history::timeline::{InjectionRecord, Timeline};
 use squall_checker::linearizability::LinearizabilityWitness;
@@ -29,6 +29,7 @@ use super::outages::Outages;
 use super::page::to_sentence;
 use super::stats::{FaultStats, LatencyRow, OutcomeCounts};
 use super::stats_text::describe_fault_target;
+use super::violation_time::violation_span_ns;
 use super::witness::{ConflictingOperations, find_conflicting_operations};
 use super::{HtmlReportInputs, Report, debug_build};
 use crate::support::codec;
@@ -175,6 +176,7 @@ impl<'a> ReportContent<'a> {
             label: rule.to_string(),
             operation_index: None,
         }));
+        broken.extend(unwitnessed_violations(history, timeline, result, broken.is_empty()));
         let decisive = result.most_severe_finding();
         let explanation = violations.first().and_then(|violation| violation.sentence.clone());
         let plain = headline::describe_verdict(report, timeline);
@@ -314,6 +316,45 @@ fn violation_time_ranges(
         })
     });
     from_witnesses.chain(from_isolation).chain(from_traces).collect()
+}
+
+/// Returns a marker for each crash and each node that did not return. If `is_unmarked` and there
+/// is none of those, the marker is that of the verdict's finding.
+fn unwitnessed_violations(
+    history: &History,
+    timeline: &Timeline,
+    result: &CheckResult,
+    is_unmarked: bool,
+) -> Vec<ViolationInterval> {
+    let Some(finding) = result.most_severe_finding().filter(|it| it.verdict == Verdict::Invalid)
+    else {
+        return Vec::new();
+    };
+    let marker = |(from_ns, to_ns), label| ViolationInterval {
+        from_ns,
+        to_ns,
+        label,
+        operation_index: None,
+    };
+    let mut markers = Vec::new();
+    for (node, at_ns) in crash_times(history, timeline) {
+        markers.push(marker((at_ns, at_ns), format!("crash of {node}")));
+    }
+    if result.findings.iter().any(|it| it.rule == Rule::Readiness && it.verdict == Verdict::Invalid)
+    {
+        for wait in timeline.readiness.iter().filter(|it| !it.ok) {
+            let from_ns = wait.time_ns.saturating_sub(wait.waited_ms.saturating_mul(1_000_000));
+            markers.push(marker((from_ns, wait.time_ns), format!("{} is not ready", wait.node)));
+        }
+    }
+    if is_unmarked && markers.is_empty() {
+        // The other rules judge the state after the last fault.
+        let end_ns = history.marks.last().map_or(0, |it| it.event.time);
+        let healed_ns = timeline.injections.iter().filter_map(|it| it.heal_asked_ns).max();
+        let span_ns = violation_span_ns(result).unwrap_or((healed_ns.unwrap_or(0), end_ns));
+        markers.push(marker(span_ns, finding.rule.to_string()));
+    }
+    markers
 }
 
 /// Describes the faults active during a violation or, if there were none, the last fault before it.

@@ -5,7 +5,9 @@
 
 use std::sync::LazyLock;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use maud::{Html, ToHtml, html};
+use sha2::{Digest, Sha256};
 use squall_checker::history::mark::HistoryHeader;
 
 use super::markup::{backticks_to_code, serialize_markup, style_element};
@@ -18,37 +20,37 @@ use crate::results::DiagramFiles;
 pub(crate) static STYLE: LazyLock<String> =
     LazyLock::new(|| expand_css(&format!("{DIAGRAM_CSS}{PAGE_CSS}{AXIS_CSS}")));
 
-/// Base64 SHA-256 of [`STYLE`]. A test checks it and prints the correct value on a mismatch.
-pub(crate) const STYLE_HASH: &str = "16ixZrXwfKICFeqTWLDcIvKhlquvjSA71+fUUICBDQc=";
-
 /// What a page may do, such as run a script or submit forms. It determines the page's Content
 /// Security Policy.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum PageKind {
     /// No scripts and no forms.
     Static,
-    /// The page may run one inline script, identified by this SHA-256 hash.
+    /// The page may run this inline script.
     Scripted(&'static str),
-    /// Submits forms to the server, and optionally reloads after this many seconds.
-    Served(Option<u32>),
+    /// Submits forms to the server, and may run this inline script.
+    Served(&'static str),
 }
 
 /// Wraps `body` in a complete HTML document. Text in backticks is set as code.
 pub(crate) fn render_document(title: &str, kind: PageKind, body: &Html) -> String {
-    let (script, form, refresh_s) = match kind {
-        PageKind::Static => (String::new(), "'none'", None),
-        PageKind::Scripted(hash) => (format!(" script-src 'sha256-{hash}';"), "'none'", None),
-        PageKind::Served(refresh_s) => (String::new(), "'self'", refresh_s),
+    let source = |text: &str| format!("'sha256-{}'", BASE64_STANDARD.encode(Sha256::digest(text)));
+    let script = match kind {
+        PageKind::Static => String::new(),
+        PageKind::Scripted(text) | PageKind::Served(text) => {
+            format!(" script-src {};", source(text))
+        }
     };
+    let form = if matches!(kind, PageKind::Served(_)) { "'self'" } else { "'none'" };
+    let style = source(&STYLE);
     let policy = format!(
-        "default-src 'none'; style-src 'sha256-{STYLE_HASH}';{script} img-src data:; base-uri 'none'; form-action {form}"
+        "default-src 'none'; style-src {style};{script} img-src data:; base-uri 'none'; form-action {form}"
     );
     let page = html! {
         html lang="en" {
             head {
                 meta charset="utf-8";
                 meta http-equiv="Content-Security-Policy" content=(policy);
-                @if let Some(seconds) = refresh_s { meta http-equiv="refresh" content=(seconds); }
                 meta name="referrer" content="no-referrer";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { (title) }

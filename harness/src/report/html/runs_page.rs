@@ -1,11 +1,11 @@
-//! Renders the list of runs for `squall serve`. The page has no script: every view has its own URL,
-//! so that it can be shared.
+//! Renders the list of runs for `squall serve`. Every view has its own URL, so that it can be shared.
 
 use chrono::{DateTime, Utc};
 use maud::{Html, html};
 use squall_checker::history::History;
 
 use super::links::served_dir_url;
+use super::markup::script_element;
 use super::page::{PageKind, breadcrumb, html_table, render_document};
 use crate::report::axis::{AxisSources, TimeAxis};
 use crate::report::content::RunListEntry;
@@ -15,6 +15,13 @@ use crate::report::stats::RunStats;
 use crate::report::text;
 use crate::support::command_line::SquallCommand;
 use crate::support::console::formatting::{format_count, plural, truncate_chars};
+
+/// Reloads the page, but not while somebody types a search.
+const RELOAD_SCRIPT: &str = "setInterval(() => {
+  const box = document.getElementById('q');
+  const isTyping = box && (box === document.activeElement || box.value !== box.defaultValue);
+  if (!isTyping) window.location.reload();
+}, 3000);";
 
 /// The data for one page of the run list.
 #[derive(Debug)]
@@ -29,6 +36,10 @@ pub(crate) struct RunListing<'a> {
     pub(crate) counts: (usize, usize),
     /// The text in the search box.
     pub(crate) search: &'a str,
+    /// The name and value of each other choice in the URL, which a search keeps.
+    pub(crate) choices: Vec<(&'static str, String)>,
+    /// The page of the results directory itself, if that is a job's or a run's.
+    pub(crate) own_page: Option<&'static str>,
     /// The filter links of the run list, each as `(label, URL, is_selected)`.
     pub(crate) views: Vec<(String, String, bool)>,
     /// Title of each column, and the URL that sorts by it.
@@ -62,10 +73,14 @@ impl RunListing<'_> {
                 form.tools action="/" {
                     label for="q" { "Filter:" }
                     input type="search" id="q" name="q" value=(self.search);
+                    @for (name, value) in &self.choices { input type="hidden" name=(name) value=(value); }
                     button { "Search" }
                     @for (name, url, is_active) in &self.views {
                         a.this[*is_active] href=(url) { (name) }
                     }
+                }
+                @if let Some(page) = self.own_page {
+                    p.note { a href=(page) { "The report of this directory" } }
                 }
                 @for (dir, url) in &self.trend_pages {
                     p.note {
@@ -79,8 +94,9 @@ impl RunListing<'_> {
                 div.runs { (self.render_table()) }
                 @if let Some(next) = &self.next_url { p.note { a href=(next) { "Older runs" } } }
             }
+            @if any_running { (script_element(RELOAD_SCRIPT)) }
         };
-        render_document("Squall: results", PageKind::Served(any_running.then_some(5)), &main)
+        render_document("Squall: results", PageKind::Served(RELOAD_SCRIPT), &main)
     }
 
     fn render_table(&self) -> Html {
@@ -127,8 +143,25 @@ impl RunListing<'_> {
     }
 }
 
-/// Renders a self-reloading page with the history recorded so far by a run in progress.
-pub(crate) fn render_live_page(name: &str, history: &History) -> String {
+/// Renders the page of a directory that has no report yet: what it is, and the runs in it.
+pub(crate) fn render_unfinished_page(name: &str, advice: &str, runs: &[&RunListEntry]) -> String {
+    let row = |run: &&RunListEntry| {
+        let link = html! { a href=(served_dir_url(&run.name)) { (run.name) } };
+        let verdict = run.verdict.map(verdict_badge).unwrap_or_default();
+        ([link, verdict, html! { (run.sentence) }], false)
+    };
+    let main = html! {
+        main {
+            p.crumb { b { "squall" } span { (name) } }
+            h1 { span.unknown { "NO REPORT" } b { (advice) } }
+            @if !runs.is_empty() { div.runs { (html_table(["run", "verdict", "why"], runs.iter().map(row))) } }
+        }
+    };
+    render_document(&format!("no report: {name}"), PageKind::Static, &main)
+}
+
+/// Renders the history of the run in `path`, which has no verdict. The page reloads while it `is_running`.
+pub(crate) fn render_live_page(path: &str, history: &History, is_running: bool) -> String {
     let timeline = history.timeline();
     let stats = RunStats::from_history(history, false);
     let sources = AxisSources {
@@ -137,14 +170,14 @@ pub(crate) fn render_live_page(name: &str, history: &History) -> String {
         traces: None,
         run_dir: None,
         violations: &[],
-        show_command: &SquallCommand::new("show").path(name).to_string(),
+        show_command: &SquallCommand::new("show").path(path).to_string(),
     };
     let phase = timeline.phases.last().map_or("start", |(_, phase)| phase.name());
     let main = html! {
         main {
             @if let Some(header) = &history.header { (breadcrumb(header, &[])) }
             h1 {
-                span.unknown { "… RUNNING" }
+                span.unknown { @if is_running { "… RUNNING" } @else { "NOT CHECKED" } }
                 b { "Phase: " (phase) ". " (text::describe_outcomes(&stats)) "." }
             }
             p.lead {
@@ -158,9 +191,17 @@ pub(crate) fn render_live_page(name: &str, history: &History) -> String {
             @if let Some(axis) = TimeAxis::from_sources(&sources) {
                 div.panel { (axis.static_picture()) }
             }
-            p.note { "This page refreshes while the run is in progress. The verdict appears when the \
-                 run ends." }
+            p {
+                @if is_running {
+                    "This page refreshes until the run has a verdict."
+                } @else {
+                    "The run has stopped without a verdict. To judge what it recorded, run "
+                    code { (SquallCommand::new("check").path(path).to_string()) } "."
+                }
+            }
         }
+        @if is_running { (script_element(RELOAD_SCRIPT)) }
     };
-    render_document(&format!("running: {name}"), PageKind::Served(Some(2)), &main)
+    let state = if is_running { "running" } else { "stopped" };
+    render_document(&format!("{state}: {path}"), PageKind::Served(RELOAD_SCRIPT), &main)
 }

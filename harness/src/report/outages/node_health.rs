@@ -35,19 +35,50 @@ impl PendingTimes {
 
 /// The reads and writes that each node answered slowly or not at all.
 #[derive(Debug)]
-pub(super) struct NodeHealth<'a>(BTreeMap<&'a str, PendingTimes>);
+pub(super) struct NodeHealth<'a> {
+    troubled: BTreeMap<&'a str, PendingTimes>,
+    /// When each of those requests began, on any node, in order.
+    troubles_ns: Vec<u64>,
+    /// When each node was sent the requests that it answered promptly, in order.
+    served_ns: BTreeMap<&'a str, Vec<u64>>,
+}
 
 impl<'a> NodeHealth<'a> {
     pub(super) fn new(reads: &[OperationTiming<'a>], writes: &[OperationTiming<'a>]) -> Self {
         let mut troubled: BTreeMap<&str, Vec<&OperationTiming<'_>>> = BTreeMap::new();
+        let mut troubles_ns = Vec::new();
+        let mut served_ns: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
         for request in reads.iter().chain(writes) {
+            let Some(node) = request.node else { continue };
             let latency_ns = request.ended_ns.saturating_sub(request.invoked_ns);
-            let is_troubled = !request.is_answered || latency_ns > SLOW_ANSWER_MS * NS_PER_MS;
-            if is_troubled && let Some(node) = request.node {
+            if !request.is_answered || latency_ns > SLOW_ANSWER_MS * NS_PER_MS {
                 troubled.entry(node).or_default().push(request);
+                troubles_ns.push(request.invoked_ns);
+            } else {
+                served_ns.entry(node).or_default().push(request.invoked_ns);
             }
         }
-        NodeHealth(troubled.iter().map(|(node, all)| (*node, PendingTimes::new(all))).collect())
+        troubles_ns.light_sort();
+        served_ns.values_mut().for_each(|times_ns| times_ns.light_sort());
+        let troubled = troubled.iter().map(|(node, all)| (*node, PendingTimes::new(all))).collect();
+        NodeHealth { troubled, troubles_ns, served_ns }
+    }
+
+    /// Returns whether `refused` is the only request in trouble until `until_ns`, while another node
+    /// served. Nothing then shows that a second attempt would have failed.
+    pub(super) fn is_lone_refusal(&self, refused: &OperationTiming<'a>, until_ns: u64) -> bool {
+        let count = |times_ns: &[u64]| {
+            times_ns.partition_point(|ns| *ns < until_ns)
+                - times_ns.partition_point(|ns| *ns < refused.invoked_ns.min(until_ns))
+        };
+        let mut others = self.served_ns.iter().filter(|(node, _)| Some(**node) != refused.node);
+        let is_hanging = |(node, pending): (&&str, &PendingTimes)| {
+            Some(*node) != refused.node
+                && pending.latest_end_ns(until_ns) > Some(refused.invoked_ns)
+        };
+        count(&self.troubles_ns) == 1
+            && !self.troubled.iter().any(is_hanging)
+            && others.any(|(_, times_ns)| count(times_ns) > 1)
     }
 
     /// Returns whether one node gave both of these answers, as far as they exist, and promptly
@@ -63,7 +94,8 @@ impl<'a> NodeHealth<'a> {
         }
         let from_ns = previous.map_or(0, |answer| answer.invoked_ns);
         let until_ns = next.map_or(u64::MAX, |answer| answer.ended_ns);
-        let troubled_until_ns = self.0.get(node).and_then(|times| times.latest_end_ns(until_ns));
+        let troubled_until_ns =
+            self.troubled.get(node).and_then(|times| times.latest_end_ns(until_ns));
         troubled_until_ns.is_none_or(|end_ns| end_ns < from_ns)
     }
 }

@@ -162,3 +162,21 @@ fn a_lock_that_is_never_released_hides_no_outage_after_its_lease() {
         assert_eq!(find_outages_after(Some(header), &rows).writes.unwrap().longest_ms, expected);
     }
 }
+
+#[test]
+fn a_request_that_waits_at_the_end_extends_the_outage() {
+    let with = |last: OutageTestOperation| longest_outages_ms(&[("write", "ok@n1", 0, 1), last])[1];
+    assert_eq!(with(("write", "info@n1", 1_000, 31_000)), Some(30_000));
+    assert_eq!(with(("write", "info", 1_000, 31_000)), Some(30_000));
+    assert_eq!(with(("write", "info@n2", 1_000, 2_000)), Some(1_000));
+}
+
+#[test]
+fn one_refusal_among_serving_nodes_starts_no_outage() {
+    let mut rows = vec![("write", "ok@n1", 0, 1), ("write", "unavailable@n3", 1_000, 1_001)];
+    rows.extend([("read", "ok@n1", 2_000, 2_001), ("read", "ok@n1", 3_000, 3_001)]);
+    rows.push(("write", "ok@n2", 6_000, 6_001));
+    assert_eq!(longest_outages_ms(&rows)[1], Some(0));
+    rows.push(("write", "unavailable@n1", 4_000, 4_001));
+    assert_eq!(longest_outages_ms(&rows)[1], Some(5_001));
+}

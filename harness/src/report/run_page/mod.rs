@@ -26,10 +26,8 @@ use crate::results::RenderedReport;
 use crate::support::console::formatting::{format_count, ns_as_seconds, plural};
 
 /// JavaScript for the interactive time-axis chart.
-const SCRIPT: &str = include_str!("../assets/axis.js");
-
-/// Base64 SHA-256 of [`SCRIPT`]. A test checks it and prints the correct value on a mismatch.
-const SCRIPT_HASH: &str = "+uBPVN7/Qk0++e8FY6fBb/Rfabch6lKelb3R4G0JAUg=";
+const SCRIPT: &str =
+    concat!(include_str!("../assets/axis.js"), include_str!("../assets/axis_controls.js"));
 
 /// Most files that the page names as damaged by a power failure.
 const LOST_FILES_MAX: usize = 5;
@@ -103,7 +101,7 @@ pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) ->
         }
     };
     let body = super::markup::keep_backticks(body, report.header.iter().map(|it| &it.system));
-    let kind = if packed.is_some() { PageKind::Scripted(SCRIPT_HASH) } else { PageKind::Static };
+    let kind = if packed.is_some() { PageKind::Scripted(SCRIPT) } else { PageKind::Static };
     RenderedReport { html: render_document(&title, kind, &body), json: summary.to_json() }
 }
 
@@ -294,6 +292,8 @@ fn timeline_section(axis: &TimeAxis) -> Html {
         ("v", "✕ Violation", axis.has_violation_markers()),
         ("0", "Whole run", true),
         ("n", "Next fault", axis.has_faults()),
+        ("j", "Next operation", true),
+        ("k", "Previous operation", true),
         ("+", "Zoom in", true),
         ("-", "Zoom out", true),
     ];

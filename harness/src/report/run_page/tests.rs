@@ -7,7 +7,7 @@ use squall_checker::check::NodeTraceAvailability;
 use squall_checker::history::History;
 use squall_checker::trace::NodeTraces;
 
-use super::{SCRIPT, SCRIPT_HASH};
+use super::SCRIPT;
 use crate::report::tests::fixture::RunFixture;
 use crate::report::{HtmlReportInputs, Report};
 use crate::results::RenderedReport;
@@ -119,10 +119,17 @@ fn the_page_fetches_nothing_and_has_no_handler_in_its_markup() {
 #[test]
 fn the_policy_allows_the_script_of_the_page() {
     let hash = base64::engine::general_purpose::STANDARD.encode(Sha256::digest(SCRIPT));
-    assert_eq!(SCRIPT_HASH, hash, "write the right side into report/run_page/mod.rs");
+    let page = crate::report::page::render_document(
+        "",
+        super::PageKind::Scripted(SCRIPT),
+        &maud::html! {},
+    );
+    assert!(page.contains(&format!("script-src 'sha256-{hash}'")), "{page}");
 }
 
 #[test]
 fn the_script_stays_short_enough_to_be_read() {
-    assert!(SCRIPT.lines().count() < 310 && SCRIPT.lines().all(|line| line.chars().count() <= 100));
+    for file in [include_str!("../assets/axis.js"), include_str!("../assets/axis_controls.js")] {
+        assert!(file.lines().count() < 310 && file.lines().all(|line| line.chars().count() <= 100));
+    }
 }

@@ -11,7 +11,7 @@ use crate::report::result_summary::{ResultSummary, SummaryLine};
 use crate::report::table::ReportTable;
 use crate::report::text::{format_finding, proof_and_other_evidence};
 use crate::report::{Report, TextReportLimits, known_bugs, losses};
-use crate::support::console::formatting::escape_text;
+use crate::support::console::formatting::{escape_text, plural};
 
 /// A counterexample with more operations is easier to read as sentences.
 const OPERATIONS_MAX: usize = 6;
@@ -41,11 +41,7 @@ pub(super) fn explain(report: &Report, has_line_numbers: bool, summary: &mut Res
     lines.extend(report.describe_causes().into_iter().map(SummaryLine::cause));
     lines.extend(cause.stage.iter().map(SummaryLine::cause));
     lines.extend(cause.rounds.summary_lines());
-    if cause.may_stem_from_disks() || cause.damage.has_lost_writes() {
-        lines.extend(
-            losses::describe_disk_losses(&facts.losses, 1).into_iter().map(SummaryLine::new),
-        );
-    }
+    lines.extend(report.describe_decisive_loss().map(SummaryLine::new));
     lines.extend(report.quotations_beyond(lines));
     lines.extend(known_bugs::report_lines(report));
 }
@@ -114,15 +110,30 @@ fn describe_other_violations(report: &Report) -> Option<String> {
     let cause = &report.evidence.cause;
     let mut others: Vec<String> = cause.damage.others().map(|it| it.headline()).collect();
     let findings = &report.judgement.findings;
-    others.extend(
-        findings.iter().skip(1).filter(|it| it.verdict == Verdict::Invalid).map(name_finding),
-    );
+    let violations = Vec::from_iter(findings.iter().filter(|it| it.verdict == Verdict::Invalid));
+    for (index, finding) in violations.iter().enumerate() {
+        let key = crash_key(finding);
+        let is_same = |other: &&&RuleFinding| key.is_some() && crash_key(other) == key;
+        if violations[..index].iter().any(|it| is_same(&it)) {
+            continue;
+        }
+        if index > 0 {
+            others.push(name_finding(finding));
+        }
+        let n_repeats = violations[index + 1..].iter().filter(is_same).count();
+        if n_repeats > 0 {
+            others.push(format!("the same crash {}", plural(n_repeats as u64, "more time")));
+        }
+    }
     // One finding can stand for several crashes or anomalies.
     for kind in
         cause.violations.iter().filter(|it| !it.is_reported).filter_map(|it| it.key.kind.as_ref())
     {
+        let is_named = violations.iter().any(|it| crash_key(it) == Some(kind));
         let kind = escape_text(kind);
-        if !findings.iter().map(|it| &it.message).chain(&others).any(|it| it.contains(&kind)) {
+        if !is_named
+            && !findings.iter().map(|it| &it.message).chain(&others).any(|it| it.contains(&kind))
+        {
             others.push(kind);
         }
     }
@@ -131,6 +142,14 @@ fn describe_other_violations(report: &Report) -> Option<String> {
         others.push(format!("{n_more} more"));
     }
     (!others.is_empty()).then(|| format!("also: {}", others.join("; ")))
+}
+
+/// Returns what tells the crash of `finding` from others, on whichever node.
+fn crash_key(finding: &RuleFinding) -> Option<&str> {
+    match &finding.kinds[..] {
+        [kind] if finding.rule == Rule::Crash => kind.name.as_deref(),
+        _ => None,
+    }
 }
 
 /// Returns the message of `finding`. Of an isolation anomaly, it keeps the workload and the name.
@@ -161,7 +180,18 @@ impl Report {
         lines.extend(evidence.map(|it| printable(it, LIMITS.line_chars)));
         lines.extend(describe_other_violations(self));
         lines.extend(self.describe_causes());
+        lines.extend(self.describe_decisive_loss());
         lines
+    }
+
+    /// Names the most suspicious data that a power failure destroyed, if that may be the cause.
+    pub(in crate::report) fn describe_decisive_loss(&self) -> Option<String> {
+        let cause = &self.evidence.cause;
+        let is_suspected = cause.may_stem_from_disks() || cause.damage.has_lost_writes();
+        if self.judgement.verdict != Verdict::Invalid || !is_suspected {
+            return None;
+        }
+        losses::describe_disk_losses(&self.evidence.losses, 1).into_iter().next()
     }
 
     /// Says why the reported violation happened, as far as the records show.

@@ -110,7 +110,10 @@ pub(super) fn read_multi_run_job_entry(
     // A comparison's summary is the whole paragraph. The others' is one line, which may be wrapped.
     let is_wrapped = |pair: &[&str]| {
         let next_word = pair[1].split_whitespace().next().unwrap_or_default();
-        job.kind == "comparison" || pair[0].chars().count() + 1 + next_word.len() > COLUMNS
+        // Entries begin at the margin, and the rows of a table have gaps.
+        let is_prose = pair[1].starts_with(' ') && !pair[1].trim().contains("  ");
+        let is_full = pair[0].chars().count() + 1 + next_word.len() > COLUMNS;
+        job.kind == "comparison" || (is_prose && is_full)
     };
     let n_lines = 1 + lines.windows(2).take_while(|pair| is_wrapped(pair)).count();
     let first = lines.iter().take(n_lines).map(|line| line.trim()).collect::<Vec<_>>().join(" ");

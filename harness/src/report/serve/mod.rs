@@ -5,6 +5,7 @@
 //! requests.
 
 mod jobs;
+mod listing;
 mod query;
 mod routes;
 mod runs;

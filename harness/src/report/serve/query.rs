@@ -2,12 +2,13 @@
 
 use std::cmp::Ordering;
 
+use chrono::{DateTime, Utc};
 use serde::Serialize;
 use squall_checker::sorting::LightSort as _;
 use squall_checker::verdict::Verdict;
 
+use super::jobs::kind_label;
 use super::runs::RunIndexEntry;
-use crate::report::RunListEntry;
 
 pub(super) const ROWS_PER_PAGE: usize = 200;
 
@@ -81,20 +82,21 @@ impl ListQuery {
         query
     }
 
+    /// Returns the name and value of each filter that is set, and of the order.
+    pub(super) fn choices(&self) -> Vec<(&'static str, String)> {
+        let sort = if self.sort == SortColumn::default() { "" } else { self.sort.name() };
+        let verdict = self.verdict.map_or("", Verdict::label);
+        let all =
+            [("verdict", verdict), ("group", &self.group), ("kind", &self.kind), ("sort", sort)];
+        let chosen = all.into_iter().filter(|(_, value)| !value.is_empty());
+        chosen.map(|(name, value)| (name, value.to_owned())).collect()
+    }
+
     /// Returns the URL of the run list with this query.
     pub(super) fn url(&self) -> String {
         let mut address = format!("/?q={}", url_encode(&self.search));
-        if let Some(verdict) = self.verdict {
-            address += &format!("&verdict={}", url_encode(verdict.label()));
-        }
-        if !self.group.is_empty() {
-            address += &format!("&group={}", url_encode(&self.group));
-        }
-        if !self.kind.is_empty() {
-            address += &format!("&kind={}", url_encode(&self.kind));
-        }
-        if self.sort != SortColumn::default() {
-            address += &format!("&sort={}", self.sort.name());
+        for (name, value) in self.choices() {
+            address += &format!("&{name}={}", url_encode(&value));
         }
         if self.page > 0 {
             address += &format!("&page={}", self.page);
@@ -111,7 +113,7 @@ impl ListQuery {
                 && self.verdict.is_none_or(|verdict| card.verdict == Some(verdict))
                 && (self.group.is_empty() || card.group.as_ref() == Some(&self.group))
                 && (terms.is_empty() || {
-                    let text = searchable_text(card);
+                    let text = searchable_text(entry);
                     terms.iter().all(|term| text.contains(term))
                 })
         };
@@ -134,10 +136,13 @@ impl ListQuery {
 }
 
 /// Returns the searchable text of a row, in lower case.
-fn searchable_text(row: &RunListEntry) -> String {
+fn searchable_text(entry: &RunIndexEntry) -> String {
+    let row = &entry.card;
+    let date = DateTime::<Utc>::from(entry.started_at).format("%Y-%m-%d %H:%M");
+    let job = entry.job.map_or("", |job| kind_label(job.kind));
     let verdict = row.verdict.map_or("", Verdict::label);
     let mut text = format!(
-        "{} {verdict} {} {} {} seed{}",
+        "{} {date} {job} {verdict} {} {} {} seed{}",
         row.name, row.sentence, row.system, row.workload, row.seed
     );
     for fault in &row.faults {

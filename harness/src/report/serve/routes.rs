@@ -1,6 +1,5 @@
 //! Routes the HTTP requests of `squall serve` to pages and files.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
@@ -19,16 +18,18 @@ use tokio::io::AsyncReadExt;
 
 use super::SiteSources;
 use super::jobs::{self, JOB_KINDS};
-use super::query::{ListQuery, ROWS_PER_PAGE, SortColumn, VERDICTS, url_decode};
-use super::runs::{RunIndex, RunIndexEntry, is_in_progress};
+use super::listing::render_listing;
+use super::query::{ListQuery, url_decode};
+use super::runs::{RunIndex, is_in_progress};
 use crate::report::links::served_dir_url;
-use crate::report::runs_page::{RunListRow, RunListing, render_live_page};
+use crate::report::runs_page::{RunListing, render_live_page, render_unfinished_page};
 use crate::results::RunDirectory;
+use crate::support::command_line::SquallCommand;
 use crate::support::tasks;
 
 /// File name of the page that shows failure trends across the fuzzing campaigns in a directory.
 /// The links on that page are relative to that directory.
-const TRENDS_PATH: &str = "nights.html";
+pub(super) const TRENDS_PATH: &str = "nights.html";
 
 pub(super) type ResponseBody = UnsyncBoxBody<Bytes, io::Error>;
 
@@ -139,7 +140,7 @@ fn route(
     };
     if let Some(dir) = trends_dir {
         return match (sources.trends_page)(&dir) {
-            Ok(Some(page)) => ok_response(HTML, add_back_links(page.into_bytes(), None)),
+            Ok(Some(page)) => ok_response(HTML, add_back_links(page.into_bytes(), runs, "")),
             Ok(None) => not_found(),
             Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, &format!("{error:#}")),
         };
@@ -150,15 +151,34 @@ fn route(
             Err(error) => error_response(StatusCode::INTERNAL_SERVER_ERROR, &format!("{error:#}")),
         };
     }
-    let (name, file) = path.rsplit_once('/').unwrap_or((path, ""));
-    let Some(dir) = runs.resolve_subdir(name) else { return not_found() };
-    let run = RunDirectory::from_path(&dir);
-    let job = JOB_KINDS.iter().find(|job| dir.join(job.page).is_file());
-    let page = job.map_or("report.html", |job| job.page);
-    if file.is_empty() && !dir.join(page).exists() {
-        return serve_progress_page(&run, name).unwrap_or_else(not_found);
+    if let Some(target) = runs.follow_latest(path) {
+        return redirect(&target);
     }
-    let file = if file.is_empty() { page } else { file };
+    // The links of a page are relative to its directory.
+    if runs.resolve_subdir(path).is_some() {
+        return redirect(&format!("{path}/"));
+    }
+    serve_file(runs, path).unwrap_or_else(not_found)
+}
+
+/// Returns the name of the page in `dir`, if it has one.
+pub(super) fn page_of(dir: &Path) -> Option<&'static str> {
+    let mut pages = JOB_KINDS.iter().map(|job| job.page).chain(["report.html"]);
+    pages.find(|page| dir.join(page).is_file())
+}
+
+/// Responds with a file of a run or a job. A `path` that ends with a slash stands for its page.
+fn serve_file(runs: &RunIndex, path: &str) -> Option<Response<ResponseBody>> {
+    let (name, file) = path.rsplit_once('/').unwrap_or(("", path));
+    let dir = if name.is_empty() { runs.dir().to_owned() } else { runs.resolve_subdir(name)? };
+    let file = match page_of(&dir) {
+        _ if !file.is_empty() => file,
+        Some(page) => page,
+        None => {
+            let page = render_page_without_report(runs, name, &dir)?;
+            return Some(ok_response(HTML, add_back_links(page.into_bytes(), runs, name)));
+        }
+    };
     let is_in_nodes = |depth| dir.ancestors().nth(depth).is_some_and(|it| it.ends_with("nodes"));
     let is_log = (file == "log.txt" && is_in_nodes(1))
         || (file.ends_with(".log") && dir.ends_with("programs") && is_in_nodes(2));
@@ -170,16 +190,9 @@ fn route(
         Some("json") => Some(JSON),
         _ => Some(TEXT),
     };
-    let Some(kind) = run_file_type.or_else(job_file_type).or(is_log.then_some(TEXT)) else {
-        return not_found();
-    };
-    match std::fs::read(dir.join(file)) {
-        Ok(bytes) if kind == HTML => {
-            ok_response(kind, add_back_links(bytes, enclosing_job(runs, name)))
-        }
-        Ok(bytes) => ok_response(kind, bytes),
-        Err(_) => not_found(),
-    }
+    let kind = run_file_type.or_else(job_file_type).or(is_log.then_some(TEXT))?;
+    let bytes = std::fs::read(dir.join(file)).ok()?;
+    Some(ok_response(kind, if kind == HTML { add_back_links(bytes, runs, name) } else { bytes }))
 }
 
 /// Returns the name of the nearest directory above `name` that has the page of a job.
@@ -188,25 +201,20 @@ fn enclosing_job<'a>(runs: &RunIndex, name: &'a str) -> Option<&'a str> {
     above.find(|dir| JOB_KINDS.iter().any(|job| runs.dir().join(dir).join(job.page).is_file()))
 }
 
-/// Returns the directories whose trend pages cover all campaigns among `entries`, with the URLs of
-/// these pages. A trend page looks two levels down.
-fn trend_pages(entries: &[RunIndexEntry]) -> Vec<(&str, String)> {
-    let campaigns = entries.iter().filter(|entry| entry.kind() == JOB_KINDS[0].kind);
-    let dirs: BTreeSet<&str> =
-        campaigns.map(|entry| entry.card.name.rsplitn(3, '/').nth(2).unwrap_or_default()).collect();
-    dirs.into_iter().map(|dir| (dir, served_dir_url(dir) + TRENDS_PATH)).collect()
-}
-
-/// Adds navigation links to a page: to the list of runs, and to the job that the run belongs to.
-/// They are added when serving, because they do not work in a saved file.
-fn add_back_links(page: Vec<u8>, job: Option<&str>) -> Vec<u8> {
+/// Adds navigation links to a page of the directory `name`: to the list of runs, and to a run's job
+/// and archive. They are added when serving, because they do not work in a saved file.
+fn add_back_links(page: Vec<u8>, runs: &RunIndex, name: &str) -> Vec<u8> {
     let page = match String::from_utf8(page) {
         Ok(page) => page,
         Err(error) => return error.into_bytes(),
     };
     let mut links = "<a href=\"/\">all runs</a>".to_owned();
-    if let Some(job) = job {
+    if let Some(job) = enclosing_job(runs, name) {
         links += &format!(" <a href=\"{}\">back</a>", served_dir_url(job));
+    }
+    if runs.find(name).is_some_and(|run| run.history().is_file() && run.verdict().is_file()) {
+        let url = served_dir_url(name);
+        links += &format!(" <a href=\"{}.tar.gz\">download the run</a>", url.trim_end_matches('/'));
     }
     // Comparison and gate pages written before 0.2 include the subcommand in the breadcrumb.
     for marker in ["<b>squall</b>", "<b>squall compare</b>", "<b>squall gate</b>"] {
@@ -217,73 +225,42 @@ fn add_back_links(page: Vec<u8>, job: Option<&str>) -> Vec<u8> {
     page.replacen("<main>", &format!("<main>\n<p class=\"crumb\">{links}</p>"), 1).into_bytes()
 }
 
-/// Builds the page of the run list that `query` selects, and formats it with `render`.
-fn render_listing(
-    runs: &RunIndex,
-    query: &ListQuery,
-    render: impl FnOnce(&RunListing<'_>) -> String,
-) -> String {
-    let entries = runs.entries();
-    let chosen = query.select(&entries);
-    let n_skipped = query.page.saturating_mul(ROWS_PER_PAGE);
-    let page = chosen.iter().skip(n_skipped).take(ROWS_PER_PAGE);
-    let rows = page.map(|entry| {
-        let card = &entry.card;
-        let is_unchecked = entry.job.is_none() && card.verdict.is_none();
-        let alike =
-            card.group.clone().map(|group| ListQuery { group, ..ListQuery::default() }.url());
-        RunListRow {
-            card,
-            started_at: entry.started_at.into(),
-            job: entry.job.map(|job| jobs::kind_label(job.kind)),
-            is_running: is_unchecked
-                && runs.find(&card.name).is_some_and(|run| is_in_progress(&run)),
-            same_failure_url: alike,
-        }
-    });
-    let url_with = |change: &dyn Fn(&mut ListQuery)| {
-        let mut other = ListQuery { page: 0, ..query.clone() };
-        change(&mut other);
-        other.url()
-    };
-    let views = std::iter::once(None).chain(VERDICTS.map(Some)).map(|verdict| {
-        let name = verdict.map_or("all", |verdict| verdict.label());
-        (name.to_owned(), url_with(&|other| other.verdict = verdict), query.verdict == verdict)
-    });
-    let has = |kind: &str| entries.iter().any(|entry| entry.kind() == kind);
-    let kinds = ["run"].into_iter().chain(JOB_KINDS.iter().map(|job| job.kind));
-    let kinds: Vec<_> = kinds.filter(|kind| has(kind)).collect();
-    let kinds = kinds.iter().filter(|_| kinds.len() > 1).map(|kind| {
-        let is_active = query.kind == *kind;
-        let other = if is_active { "" } else { kind };
-        (
-            format!("{}s", jobs::kind_label(kind)),
-            url_with(&|query| query.kind = other.to_owned()),
-            is_active,
+/// Renders the page of a run or a job that is in progress, or that ended without a report.
+fn render_page_without_report(runs: &RunIndex, name: &str, dir: &Path) -> Option<String> {
+    let run = RunDirectory::from_path(dir);
+    // The last line may be incomplete, which the history reader tolerates.
+    let bytes = std::fs::read(run.history()).unwrap_or_default();
+    let history = History::read(bytes.as_slice()).ok();
+    if let Some(history) = history.filter(|it| it.header.is_some() && !run.verdict().exists()) {
+        return Some(render_live_page(&dir.display().to_string(), &history, is_in_progress(&run)));
+    }
+    let entries = runs.entries_below(name);
+    let command = |name: &'static str| SquallCommand::new(name).path(dir);
+    let advice = if dir.join("night.json").is_file() {
+        format!(
+            "The campaign is running, was interrupted, or is a shard. `{}` reports on its runs so far.",
+            command("merge")
         )
-    });
-    let views = views.chain(kinds);
-    let has_more = chosen.len().saturating_sub(n_skipped) > ROWS_PER_PAGE;
-    let dir = runs.dir().display().to_string();
-    render(&RunListing {
-        dir: &dir,
-        rows: rows.collect(),
-        counts: (chosen.len(), entries.len()),
-        trend_pages: trend_pages(&entries),
-        search: &query.search,
-        views: views.collect(),
-        sort_links: SortColumn::ALL
-            .map(|(name, sort)| (name, url_with(&|other| other.sort = sort))),
-        next_url: has_more.then(|| url_with(&|other| other.page = query.page + 1)),
-    })
+    } else if run.history().is_file() {
+        format!("`{}` judges this run.", command("check"))
+    } else if run.plan().is_file() {
+        "The run has recorded no history.".to_owned()
+    } else if !entries.is_empty() {
+        "This directory holds other results.".to_owned()
+    } else {
+        return None;
+    };
+    Some(render_unfinished_page(name, &advice, &Vec::from_iter(entries.iter().map(|it| &it.card))))
 }
 
-/// Responds with a progress page for a run that has no report yet.
-fn serve_progress_page(run: &RunDirectory, name: &str) -> Option<Response<ResponseBody>> {
-    // The last line may be incomplete, which the history reader tolerates.
-    let bytes = std::fs::read(run.history()).ok()?;
-    let history = History::read(bytes.as_slice()).ok()?;
-    Some(ok_response(HTML, render_live_page(name, &history).into_bytes()))
+/// Redirects to `path`, which is relative to the results directory and not yet encoded.
+fn redirect(path: &str) -> Response<ResponseBody> {
+    let url = served_dir_url(path);
+    let url = if path.ends_with('/') { &url } else { url.trim_end_matches('/') };
+    let mut response = error_response(StatusCode::FOUND, url);
+    let location = HeaderValue::from_str(url).expect("the URL is percent-encoded");
+    response.headers_mut().insert(header::LOCATION, location);
+    response
 }
 
 fn archive_response(archive: File) -> Response<ResponseBody> {

@@ -20,7 +20,7 @@ use crate::support::codec;
 /// Maximum number of bytes read to find a history's header.
 const HEAD_BYTES: u64 = 8 << 10;
 
-/// A run counts as in progress if its history was modified within this time.
+/// After its recorder has ended, a run has this long to get its verdict before it counts as stopped.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Number of threads that read uncached entries.
@@ -99,6 +99,30 @@ impl RunIndex {
             dir = entry.file_type().ok()?.is_dir().then(|| entry.path())?;
         }
         Some(dir)
+    }
+
+    /// Replaces the first `latest` in `path` by the directory beside it to which it links.
+    pub(super) fn follow_latest(&self, path: &str) -> Option<String> {
+        let mut parts = Vec::from_iter(path.split('/'));
+        let index = parts.iter().position(|part| *part == LATEST)?;
+        let parent = match index {
+            0 => self.dir.clone(),
+            _ => self.resolve_subdir(&parts[..index].join("/"))?,
+        };
+        let target = fs::read_link(parent.join(LATEST)).ok()?;
+        parts[index] = target.file_name()?.to_str()?;
+        self.resolve_subdir(&parts[..=index].join("/"))?;
+        Some(parts.join("/"))
+    }
+
+    /// Returns the entries of the runs and jobs inside the directory `name`.
+    pub(super) fn entries_below(&self, name: &str) -> Vec<RunIndexEntry> {
+        let below = RunIndex::new(&self.dir.join(name));
+        let mut entries = below.entries();
+        for entry in &mut entries {
+            entry.card.name = format!("{name}/{}", entry.card.name);
+        }
+        entries
     }
 
     fn run_dir(&self, name: &str) -> RunDirectory {
@@ -218,5 +242,7 @@ fn list_entry_from_verdict_file(dir: &RunDirectory) -> Option<RunListEntry> {
 pub(super) fn is_in_progress(dir: &RunDirectory) -> bool {
     let changed = fs::metadata(dir.history()).and_then(|found| found.modified());
     let idle = changed.ok().and_then(|changed| changed.elapsed().ok());
-    !dir.verdict().exists() && idle.is_some_and(|idle| idle < IDLE_TIMEOUT)
+    let is_locked = File::open(dir.history())
+        .is_ok_and(|file| matches!(file.try_lock_shared(), Err(fs::TryLockError::WouldBlock)));
+    !dir.verdict().exists() && (is_locked || idle.is_some_and(|idle| idle < IDLE_TIMEOUT))
 }

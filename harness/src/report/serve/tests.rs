@@ -229,3 +229,62 @@ fn posts_and_unknown_host_headers_are_rejected() {
     assert_eq!(status("GET", "localhost:7070"), StatusCode::OK);
     assert_eq!(status("GET", "[::1]:7070"), StatusCode::OK);
 }
+
+fn write_files(dir: &Path, files: &[(&str, &str)]) {
+    for (path, text) in files {
+        let path = dir.join(path);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
+    }
+}
+
+#[test]
+fn every_way_to_name_a_result_leads_to_a_page() {
+    let dir = results_dir(&[sample_card("a run", Verdict::Valid, 1)]);
+    std::os::unix::fs::symlink("a run", dir.path().join("latest")).unwrap();
+    write_files(dir.path(), &[("shard/night.json", "{}"), ("gate.html", "<main>own</main>")]);
+    write_files(dir.path(), &[("a run/history.jsonl", ""), ("a run/verdict.json", "{}")]);
+    write_files(dir.path(), &[("a run/report.html", "<b>squall</b>"), ("shard/1/plan.json", "")]);
+    for (url, target) in [
+        ("/latest/", "/a%20run/"),
+        ("/latest/report.json", "/a%20run/report.json"),
+        ("/a%20run", "/a%20run/"),
+    ] {
+        assert_eq!(get(dir.path(), url), (StatusCode::FOUND, format!("{target}\n")));
+    }
+    for (url, part) in [
+        ("/", "href=\"gate.html\""),
+        ("/gate.html", "own"),
+        ("/shard/", "squall merge"),
+        ("/shard/", "href=\"/shard/1/\""),
+        ("/shard/1/", "recorded no history"),
+        ("/a%20run/", "href=\"/a%20run.tar.gz\""),
+    ] {
+        let (status, page) = get(dir.path(), url);
+        assert!(status == 200 && page.contains(part), "{url}: {page}");
+    }
+}
+
+#[test]
+fn a_quiet_run_is_running_only_while_its_history_is_locked() {
+    let dir = results_dir(&[]);
+    let header = r#"{"squall_history":1,"run":"r","seed":7,"system":"s","nodes":["n1"],"workload":"register"}"#;
+    write_files(dir.path(), &[("r/history.jsonl", &format!("{header}\n"))]);
+    let history =
+        std::fs::File::options().append(true).open(dir.path().join("r/history.jsonl")).unwrap();
+    history.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    let stopped = get(dir.path(), "/r/").1;
+    assert!(stopped.contains("squall check") && !stopped.contains("reload"), "{stopped}");
+    history.lock().unwrap();
+    let running = get(dir.path(), "/r/").1;
+    assert!(running.contains("RUNNING") && running.contains("reload"), "{running}");
+}
+
+#[test]
+fn a_jobs_row_has_only_its_headline() {
+    let dir = results_dir(&[]);
+    let text = format!("INVALID  {} failed\npassed consistent reads\n", "x".repeat(62));
+    write_files(dir.path(), &[("gate/gate.json", "[]"), ("gate/gate.txt", &text)]);
+    let page = get(dir.path(), "/").1;
+    assert!(page.contains("x failed") && !page.contains("consistent"), "{page}");
+}

@@ -114,7 +114,7 @@ fn explain_register_conflict(
         let sentence = if refused {
             format!("write {} failed", abbreviate(observed))
         } else {
-            format!("no client wrote {}", abbreviate(observed))
+            format!("no client wrote {} there", abbreviate(observed))
         };
         return conflict(sentence, None);
     }

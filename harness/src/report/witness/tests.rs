@@ -9,7 +9,7 @@ use squall_checker::history::History;
 use squall_checker::linearizability::{Options, check_objects, first_object_violation};
 use squall_checker::model::ModelChoice;
 
-use crate::report::page::{STYLE, STYLE_HASH};
+use crate::report::page::STYLE;
 use crate::results::DiagramFiles;
 use fixture::WitnessFixture;
 
@@ -182,7 +182,6 @@ fn the_page_runs_nothing_and_fetches_nothing() {
 #[test]
 fn the_policy_allows_the_style_of_the_page() {
     let hash = base64::engine::general_purpose::STANDARD.encode(Sha256::digest(STYLE.as_bytes()));
-    assert_eq!(STYLE_HASH, hash, "write the right side into report/page.rs");
     assert!(
         render_picture(&WitnessFixture::stale_read("k3")).html.contains(&format!("sha256-{hash}'"))
     );

@@ -90,7 +90,10 @@ impl fmt::Display for SelfTestStep {
             SelfTestOutcome::NotExamined(message) => ("not tested", Some(message)),
             SelfTestOutcome::NotObserved(message) => ("not observed", Some(message)),
         };
-        write!(f, "{label:<13}{}", self.tried)?;
+        // Beside "note", the property alone would read as a fact.
+        let question =
+            if matches!(self.result, SelfTestOutcome::Note(_)) { "checked whether " } else { "" };
+        write!(f, "{label:<13}{question}{}", self.tried)?;
         message.map_or(Ok(()), |message| write!(f, "\n             {message}"))
     }
 }

@@ -147,6 +147,8 @@ impl NodeCluster {
 
     fn log_pump(self: &Arc<Self>, node: &str, crashes: &Arc<NodeCrashWatch>) -> LogPump {
         let slot = self.node_resources(node);
+        // What the previous process wrote says nothing about how this one ends.
+        slot.tail.lock().expect("no holder of this lock panics").clear();
         let cluster = Arc::clone(self);
         let crashes = Arc::clone(crashes);
         let name = node.to_owned();

@@ -44,7 +44,10 @@ pub(super) struct HistoryFiles(File, PathBuf);
 
 impl HistoryFiles {
     pub(super) fn create(path: &Path) -> io::Result<Box<HistoryFiles>> {
-        Ok(Box::new(HistoryFiles(File::create_new(path)?, path.with_file_name(RESPONSES_FILE))))
+        let file = File::create_new(path)?;
+        // `squall serve` tells a quiet run from a killed one by this lock, if the file system has locks.
+        let _ = file.try_lock();
+        Ok(Box::new(HistoryFiles(file, path.with_file_name(RESPONSES_FILE))))
     }
 }
 

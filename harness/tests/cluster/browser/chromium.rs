@@ -105,12 +105,16 @@ impl HeadlessChromium {
 
     /// Opens `page` with this window width and colour scheme, and waits for the load event.
     pub(super) fn load(&mut self, page: &Path, width: u64, scheme: &str) {
+        self.open(&format!("file://{}", page.display()), [width, 1_000], scheme);
+    }
+
+    /// Like [`HeadlessChromium::load`], for any URL and window size.
+    pub(super) fn open(&mut self, url: &str, [width, height]: [u64; 2], scheme: &str) {
         let features = json!([{"name": "prefers-color-scheme", "value": scheme}]);
         self.call("Emulation.setEmulatedMedia", json!({"features": features}));
         let metrics =
-            json!({"width": width, "height": 1_000, "deviceScaleFactor": 1, "mobile": false});
+            json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
         self.call("Emulation.setDeviceMetricsOverride", metrics);
-        let url = format!("file://{}", page.display());
         self.call("Page.navigate", json!({"url": url}));
         while self.receive()["method"] != "Page.loadEventFired" {}
     }

@@ -104,6 +104,43 @@ fn the_report_can_be_navigated_by_keyboard_and_by_links() {
 
 #[test]
 #[ignore = "needs Chromium"]
+fn the_timeline_agrees_with_its_url_and_takes_only_its_own_keys() {
+    if !check_installed("chromium", "chromium") {
+        return;
+    }
+    let squall = Squall::new();
+    let page = render_report(&squall, "plain", &stale_read_history("k3"));
+    let mut browser = HeadlessChromium::start(squall.dir());
+    browser.open(&format!("file://{}", page.display()), [1280, 500], "light");
+    browser.wait_for(READY_JS);
+    let whole = browser.evaluate("view.to - view.from");
+    browser.press_key("v");
+    let is_in_view = "said.getBoundingClientRect().bottom <= innerHeight";
+    assert_eq!(browser.evaluate(is_in_view), true);
+    browser.press_key("+");
+    browser.press_key("k");
+    browser.wait_for("/op=2$/.test(location.hash) || null");
+    let zoomed = browser.evaluate("location.hash");
+
+    browser.evaluate("document.querySelector('nav a[href=\"#why\"]').click()");
+    assert_eq!(browser.evaluate("location.hash.replace('why&', '')"), zoomed);
+    browser.evaluate("location.hash = '#rules'");
+    browser.wait_for(&format!("view.to - view.from === {whole} && picked < 0 || null"));
+    browser.evaluate("history.back()");
+    browser.wait_for(&format!("view.to - view.from < {whole} && picked === 1 || null"));
+
+    let from = browser.evaluate("document.querySelector('nav a').focus(), view.from");
+    browser.press_key("ArrowLeft");
+    assert_eq!(browser.evaluate("view.from"), from, "the focus is elsewhere");
+    browser.evaluate("canvas.focus()");
+    browser.press_key("ArrowLeft");
+    assert_ne!(browser.evaluate("view.from"), from);
+    assert_eq!(browser.evaluate("lasted(1.95e6)"), "1.9 s");
+    assert_eq!(browser.console_messages, Vec::<String>::new(), "the console is empty");
+}
+
+#[test]
+#[ignore = "needs Chromium"]
 fn a_cycle_of_transactions_is_readable_on_a_phone() {
     if !check_installed("chromium", "chromium") {
         return;

@@ -1,5 +1,6 @@
 //! Renders `compare.html`, a self-contained page with the recommendation, tables and charts.
 
+use std::cmp::Reverse;
 use std::path::Path;
 
 use maud::{Html, html};
@@ -215,7 +216,8 @@ fn equivalent_settings_table() -> Html {
     }
 }
 
-/// Returns each fault profile with its chart of latency and staleness.
+/// Returns each fault profile with its chart of latency and staleness. The one that decides comes
+/// first: that with the most invalid runs, or else one with faults.
 fn draw_pareto_charts(all_cells: &[ComparisonCell]) -> Vec<(&str, SvgDrawing)> {
     let mut profiles: Vec<&str> = Vec::new();
     for cell in all_cells {
@@ -225,6 +227,11 @@ fn draw_pareto_charts(all_cells: &[ComparisonCell]) -> Vec<(&str, SvgDrawing)> {
     }
     let cells_for =
         |profile: &str| all_cells.iter().filter(|cell| cell.faults == profile).collect::<Vec<_>>();
+    profiles.light_sort_by_key(|profile| {
+        let counts =
+            cells_for(profile).into_iter().map(|it| it.count_violating_and_conclusive_runs().0);
+        (Reverse(counts.sum::<u32>()), *profile == "none")
+    });
     let charts = profiles
         .iter()
         .filter_map(|profile| Some((*profile, charts::draw_pareto_chart(&cells_for(profile))?)));

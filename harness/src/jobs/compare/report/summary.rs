@@ -140,6 +140,14 @@ fn figures(cells: &[ComparisonCell]) -> [TableCell; 7] {
     let outages =
         others.iter().filter_map(|cell| cell.metric_range(RunMeasurements::worst_outage_ms));
     let outage_ms = outages.map(|range| range.most).reduce(f64::max);
+    let with_faults = others.iter().filter(|cell| cell.faults != "none");
+    let n_timed: usize = with_faults.clone().map(|cell| cell.timed_runs().count()).sum();
+    let n_made: usize = with_faults.map(|cell| cell.runs.len()).sum();
+    let outage = match outage_ms {
+        None => MISSING.into(),
+        Some(ms) if n_timed < n_made => format!("{ms:.0} ({n_timed} of {n_made} runs)"),
+        Some(ms) => format!("{ms:.0}"),
+    };
     [
         TableCell::bad_if(n_invalid > 0, format!("{n_invalid} of {n_runs}")),
         damage(format_count(&claimed, |run| run.staleness.stale_reads)),
@@ -147,6 +155,6 @@ fn figures(cells: &[ComparisonCell]) -> [TableCell; 7] {
         damage(lost_with_power),
         latency(|run| run.read.map(|it| it.p50_ms)),
         latency(|run| run.write.map(|it| it.p50_ms)),
-        TableCell::new(outage_ms.map_or_else(|| MISSING.into(), |ms| format!("{ms:.0}"))),
+        TableCell::new(outage),
     ]
 }

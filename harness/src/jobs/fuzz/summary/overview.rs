@@ -30,6 +30,14 @@ use crate::report::table::{ReportTable, TableCell};
 
 /// The entries are the campaign's failures, in their order.
 pub(crate) fn summarize(campaign: &CampaignResult) -> ResultSummary {
+    summarize_with(campaign, known_failure_lines(campaign))
+}
+
+/// `known_failures` has the lines about failures of earlier campaigns.
+pub(super) fn summarize_with(
+    campaign: &CampaignResult,
+    known_failures: Vec<SummaryLine>,
+) -> ResultSummary {
     let mut summary = ResultSummary::new(
         campaign.effective_verdict(),
         &campaign.outcome_word(),
@@ -44,7 +52,7 @@ pub(crate) fn summarize(campaign: &CampaignResult) -> ResultSummary {
     lines.push(SummaryLine::new(campaign.account.describe_coverage()));
     lines.extend(campaign.systems.iter().flat_map(|runs| coverage_lines(campaign, runs)));
     lines.extend(campaign.account.describe_crashes().map(SummaryLine::new));
-    lines.extend(known_failure_lines(campaign));
+    lines.extend(known_failures);
     lines.extend(caveats(campaign));
     lines.push(SummaryLine::detail(format!("seed {}, Squall {}", campaign.seed, campaign.version)));
     if campaign.reason.is_some()
@@ -236,7 +244,7 @@ fn coverage_lines(campaign: &CampaignResult, runs: &SystemRunStats) -> Vec<Summa
     lines
 }
 
-fn known_failure_lines(campaign: &CampaignResult) -> Vec<SummaryLine> {
+pub(super) fn known_failure_lines(campaign: &CampaignResult) -> Vec<SummaryLine> {
     let mut lines = Vec::new();
     for (heading, details) in campaign.not_seen.iter().map(describe_unresolved_failure) {
         lines.extend(SummaryLine::new(heading).followed_by(details));

@@ -7,7 +7,7 @@ use maud::{Html, html};
 use squall_checker::verdict::Verdict;
 
 use super::example::ExampleRunReport;
-use super::overview::summarize;
+use super::overview::{known_failure_lines, summarize_with};
 use super::report::is_informative_bound;
 use crate::jobs::AssertionCounts;
 use crate::jobs::fuzz::report::{describe_canary_detection, describe_joint_acceptance};
@@ -26,9 +26,10 @@ use crate::support::console::formatting::{
 
 /// Renders the HTML report, with links to the failed runs relative to the directory `out`.
 pub(crate) fn render_html(campaign: &CampaignResult, out: &Path) -> String {
-    let mut summary = summarize(campaign);
+    let mut summary = summarize_with(campaign, Vec::new());
     let sections = [
         ("Failures", "failures", failures_section(campaign, &summary.entries, out)),
+        ("Failures of earlier campaigns", "earlier", earlier_failures_section(campaign)),
         ("Nodes that stopped serving", "serving", stopped_serving_section(campaign, out)),
         ("Upper bounds on the violation rate", "proof", violation_rates_section(campaign)),
         ("Faults that took effect", "faults", faults_section(campaign)),
@@ -76,6 +77,12 @@ fn failures_section(campaign: &CampaignResult, entries: &[SummaryEntry], out: &P
             (entry.to_html(&diagram_and_links(group, out)))
         }
         @if let Some(hint) = describe_joint_acceptance(campaign) { p.note { (to_sentence(&hint)) } }
+    }
+}
+
+fn earlier_failures_section(campaign: &CampaignResult) -> Html {
+    html! {
+        @for line in known_failure_lines(campaign) { p.note[line.depth > 0] { (line.text) } }
     }
 }
 

@@ -268,3 +268,84 @@ fn a_pause_is_not_blamed_for_what_a_crash_of_the_paused_node_lost() {
     let (_, terminal, _) = reports("set", &rows);
     assert!(terminal.contains("likely cause: power (n1)"), "{terminal}");
 }
+
+/// Returns the ids of the faults that the first window of lost writes names, the likely one first.
+fn suspects(workload: &str, rows: &str) -> (Option<u64>, Vec<u64>) {
+    let window = &reports(workload, rows).2["lost_writes"]["windows"][0];
+    let candidates = window["candidate_faults"].as_array().into_iter().flatten();
+    (window["likely_fault"]["id"].as_u64(), candidates.filter_map(|it| it["id"].as_u64()).collect())
+}
+
+#[test]
+fn a_write_that_the_nodes_showed_after_a_failover_was_lost_later() {
+    let rows = format!(
+        "n1 leads true; n2 leads false; n1 write 1; +power n1; n2 leads true; -power n1; {} n1 read 1; \
+         n2 read 1; +wipe n2; -wipe n2; final; n2 read null; end",
+        idle(40)
+    );
+    assert_eq!(suspects("register", &rows), (Some(1), vec![]));
+}
+
+#[test]
+fn the_only_crash_of_a_writes_node_is_its_cause_however_long_before_the_write_was() {
+    let rows = format!(
+        "n1 write 1; {} +power n1; -power n1; {} final; n1 read null; end",
+        idle(80),
+        idle(80)
+    );
+    assert_eq!(suspects("register", &rows), (Some(0), vec![]));
+}
+
+/// One fault of a random run destroys an element, which is read on all nodes now and then until that.
+#[test]
+fn the_guilty_fault_is_never_ruled_out_and_none_is_named_that_the_reads_acquit() {
+    const KINDS: [&str; 4] = ["kill", "power", "partition", "pause"];
+    let mut n_singled_out = 0;
+    for seed in 0..150 {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let guilty = rng.random_range(0..4);
+        let mut rows =
+            "n1 leads true; n2 leads false; n3 leads false; n1 add 1; n1 add 2;".to_owned();
+        let (mut leader, mut n_acquitted) = (1, 0);
+        for id in 0..4 {
+            let (kind, node) = match id == guilty {
+                true => (KINDS[rng.random_range(0..2)], 1),
+                false => (KINDS[rng.random_range(0..4)], rng.random_range(1..=3)),
+            };
+            rows += &format!("{} +{kind} n{node};", idle(rng.random_range(0..30)));
+            if node == leader {
+                leader = leader % 3 + 1;
+                rows += &format!("n{node} leads false; n{leader} leads true;");
+            }
+            rows += &format!("-{kind} n{node}; {}", idle(rng.random_range(0..30)));
+            if id < guilty && rng.random_bool(0.7) {
+                rows += "n1 read [1,2]; n2 read [1,2]; n3 read [1,2];";
+                n_acquitted = id + 1;
+            } else if id == guilty {
+                rows += "n1 read [1]; n2 read [1]; n3 read [1];";
+            }
+        }
+        let (likely, candidates) =
+            suspects("set", &format!("{rows} final; n1 read [1]; n2 read [1]; n3 read [1]; end"));
+        let named = Vec::from_iter(likely.into_iter().chain(candidates));
+        assert!(
+            named.iter().all(|id| (n_acquitted..=guilty).contains(id)),
+            "seed {seed}: {named:?} {rows}"
+        );
+        if n_acquitted == guilty {
+            assert_eq!(likely, Some(guilty), "seed {seed}: {rows}");
+            n_singled_out += 1;
+        }
+    }
+    assert!(n_singled_out > 80, "{n_singled_out}");
+}
+
+#[test]
+fn a_write_is_lost_to_the_partition_that_cut_off_its_node() {
+    let rows = format!(
+        "n2 write 1; +partition n1; n1 write 2; {} -partition n1; +kill n2; -kill n2; {} final; n3 read 1; end",
+        idle(12),
+        idle(40)
+    );
+    assert_eq!(suspects("register", &rows), (Some(0), vec![]));
+}

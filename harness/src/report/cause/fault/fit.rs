@@ -1,0 +1,110 @@
+//! Decides from the records alone which faults can have caused a violation, before timing ranks them.
+
+use std::collections::BTreeSet;
+
+use squall_checker::history::timeline::InjectionRecord;
+
+use super::{
+    FaultNeed, NEAR_NS, NODE_CRASHES, RunFaults, ViolationSite, end_ns, families_of, has_deposed,
+    is_active_at, is_background, is_clock, is_on_node, start_ns, targets,
+};
+use crate::results::fault_family::DISK_FAULTS;
+
+/// A node that fails this soon after its restart, without having served, has failed to start.
+const FIRST_START_NS: u64 = 10_000_000_000;
+
+impl<'a> RunFaults<'a> {
+    /// Returns whether the lost writes were demonstrably whole after `fault`. Only a disk can hide
+    /// damage if all these nodes showed them: those that the fault hit, their successors, some other
+    /// node, and those that later missed the writes.
+    pub(super) fn is_acquitted(&self, fault: &InjectionRecord, site: &ViolationSite<'_>) -> bool {
+        let over_ns = end_ns(fault).1;
+        let has_shown = |node: &str| site.shown_ns.get(node).is_some_and(|ns| *ns > over_ns);
+        let deposed = self.takeovers.iter().filter(|it| has_deposed(fault, it));
+        let successors = deposed.map(|it| &*it.to);
+        let mut witnesses =
+            site.other_nodes.iter().copied().chain(targets(fault)).chain(successors);
+        let others = Vec::from_iter(self.serving.iter().filter(|node| !is_on_node(fault, node)));
+        site.is_loss
+            && !families_of(&fault.kind).contains(&DISK_FAULTS)
+            && site.sent_ns <= over_ns
+            && !site.other_nodes.is_empty()
+            && witnesses.all(has_shown)
+            && (others.is_empty() || others.iter().any(|node| has_shown(node)))
+    }
+
+    /// Returns whether a read found the write long after `fault`, when even a deposed leader would
+    /// have stepped down, and another fault followed.
+    pub(in crate::report::cause) fn was_survived(
+        &self,
+        fault: &InjectionRecord,
+        intact_ns: u64,
+        found_ns: u64,
+    ) -> bool {
+        let is_later =
+            |it: &InjectionRecord| end_ns(it).1 >= intact_ns && !is_background(it) && !is_clock(it);
+        intact_ns > self.recovery_ns(fault).1.saturating_add(NEAR_NS)
+            && self.begun_by(found_ns).any(is_later)
+    }
+
+    /// Returns the fault that had cut off the node of the lost writes when they were sent, if they were
+    /// acknowledged only after its heal, and no read found them.
+    pub(in crate::report::cause) fn cut_behind_late_writes(
+        &self,
+        site: &ViolationSite<'_>,
+    ) -> Option<&'a InjectionRecord> {
+        let is_unseen = site.is_loss && site.shown_ns.is_empty();
+        let mut cuts = self.begun_by(site.sent_ns).filter(|it| is_unseen && has_cut_off(it, site));
+        cuts.find(|it| end_ns(it).0 <= site.written_ns)
+    }
+
+    /// Returns the only fault that hit the nodes of a loss while the writes were at risk, if it cut off
+    /// their node when they were sent, or crashed the nodes that had them or later lacked them.
+    pub(super) fn sole_direct_cause(
+        &self,
+        site: &ViolationSite<'_>,
+    ) -> Option<&'a InjectionRecord> {
+        let is_involved = |fault: &InjectionRecord| {
+            let hit = targets(fault);
+            let is_hit = |node: &&str| site.nodes.contains(node) || site.other_nodes.contains(node);
+            hit.is_empty() || hit.iter().any(|node| is_hit(node) || !self.serving.contains(node))
+        };
+        let at_risk =
+            self.begun_by(site.found_ns).filter(|it| self.recovery_ns(it).1 >= site.sent_ns);
+        let suspects =
+            Vec::from_iter(at_risk.filter(|it| is_involved(it) && !self.is_acquitted(it, site)));
+        let [fault] = suspects[..] else { return None };
+        let has_hit_all = |nodes: &BTreeSet<&str>| {
+            !nodes.is_empty() && nodes.iter().all(|node| is_on_node(fault, node))
+        };
+        let has_destroyed = is_crash(fault)
+            && site.intact_ns <= start_ns(fault).1
+            && (has_hit_all(&site.nodes) || has_hit_all(&site.other_nodes));
+        (site.is_loss && (has_cut_off(fault, site) || has_destroyed)).then_some(fault)
+    }
+
+    /// Returns the crash after which the node of a failure at `site` started, and never served again.
+    pub(super) fn restart_behind(&self, site: &ViolationSite<'_>) -> Option<&'a InjectionRecord> {
+        let node = site.crashed_node?;
+        let faults = self.begun_by(site.found_ns).filter(|it| is_crash(it) && is_on_node(it, node));
+        let last = faults.max_by_key(|it| start_ns(it))?;
+        let started_ns = end_ns(last).0;
+        let since_ns = started_ns..=site.found_ns;
+        let has_served =
+            self.answers_ns.get(node).is_some_and(|all| all.iter().any(|ns| since_ns.contains(ns)));
+        let is_soon = site.found_ns.checked_sub(started_ns).is_some_and(|ns| ns <= FIRST_START_NS);
+        (is_soon && !has_served).then_some(last)
+    }
+}
+
+fn has_cut_off(fault: &InjectionRecord, site: &ViolationSite<'_>) -> bool {
+    FaultNeed::candidates_for(&fault.kind)[0] == FaultNeed::Network
+        && !is_background(fault)
+        && is_active_at(fault, site.sent_ns)
+        && !site.nodes.is_empty()
+        && site.nodes.iter().all(|node| is_on_node(fault, node))
+}
+
+fn is_crash(fault: &InjectionRecord) -> bool {
+    families_of(&fault.kind).contains(&NODE_CRASHES) || fault.kind == "wipe"
+}

@@ -1,0 +1,44 @@
+//! Finds when each node last showed a write that was then lost.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+use squall_checker::check::damage::MissedWrite;
+use squall_checker::history::History;
+use squall_checker::history::operation::{OpFunction, Operation, Outcome};
+use squall_checker::history::register_effect::{RegisterEffect, attempted_value};
+
+/// Returns, for each node, the last invocation by which it showed the one of `misses` that was seen
+/// for the shortest time. The others outlived whatever that one did.
+pub(super) fn last_sightings_ns<'a>(
+    history: &'a History,
+    misses: &[MissedWrite<'_>],
+) -> BTreeMap<&'a str, u64> {
+    let mut sightings = BTreeMap::new();
+    let Some(miss) = misses.iter().min_by_key(|it| it.intact_ns) else { return sightings };
+    let has_faults = !history.timeline().injections.is_empty();
+    let operations = if has_faults { &history.operations[..] } else { &[] };
+    let first = operations.partition_point(|it| it.invoked_ns < miss.write.invoked_ns);
+    let end = operations.partition_point(|it| it.invoked_ns <= miss.intact_ns).max(first);
+    for read in operations[first..end].iter().rev() {
+        if read.key == miss.write.key
+            && let Some(node) = history.node(read)
+            && !sightings.contains_key(node)
+            && shows(history, read, miss.write)
+        {
+            sightings.insert(node, read.invoked_ns);
+        }
+    }
+    sightings
+}
+
+/// Returns whether `read` found what `write` has put into a register or a set.
+fn shows(history: &History, read: &Operation, write: &Operation) -> bool {
+    if let Some(written) = attempted_value(history, write) {
+        return RegisterEffect::from_operation(history, read).observed() == Some(written);
+    }
+    let is_read = read.f == OpFunction::Read && read.outcome == Outcome::Ok;
+    let Some(observed) = read.observed().filter(|_| is_read) else { return false };
+    let parse = |value| serde_json::from_str::<Value>(&history.value(value)).unwrap_or_default();
+    parse(observed).as_array().is_some_and(|elements| elements.contains(&parse(write.argument)))
+}
