@@ -103,7 +103,7 @@ fn each_client_follows_the_leader_hint_and_keeps_its_connection() {
     assert!(read_result(&squall, "history.jsonl").contains(r#""from":"n2""#));
     let log = read_result(&squall, "nodes/n1/log.txt");
     // The opening exchange has a new client for each attempt.
-    let writes = log.lines().filter(|it| it.contains("write of") && !it.contains("squall-"));
+    let writes = log.lines().filter(|it| it.contains("write of b'k"));
     let peers = Vec::from_iter(writes.filter_map(|it| Some(it.split_once(" from ")?.1)));
     let n_connections = BTreeSet::from_iter(&peers).len();
     assert!(10 * n_connections < peers.len(), "{n_connections} for {} writes", peers.len());
