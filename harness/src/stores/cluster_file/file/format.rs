@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 
 use serde_json::{Value, json};
 use squall_checker::sorting;
@@ -179,7 +180,8 @@ impl ClusterFile {
 pub(in crate::stores::cluster_file) struct CommandVariables {
     own: BTreeMap<String, String>,
     /// Squall's own environment, inherited only by commands that run outside a sandbox.
-    inherited: BTreeMap<String, String>,
+    /// It is shared, because each request copies the variables.
+    inherited: Arc<BTreeMap<String, String>>,
     /// Kept apart, so that a service gets only the secrets that it names.
     secrets: SecretValues,
 }
@@ -216,8 +218,9 @@ impl CommandVariables {
     /// Adds Squall's own environment, for commands that run outside a sandbox. Variables that are
     /// not valid UTF-8 are left out.
     pub(in crate::stores::cluster_file) fn inherit_environment(mut self) -> CommandVariables {
-        self.inherited = std::env::vars_os().filter_map(variable_as_text).collect();
-        self.inherited.remove(CREDENTIALS_VARIABLE);
+        let mut inherited = BTreeMap::from_iter(std::env::vars_os().filter_map(variable_as_text));
+        inherited.remove(CREDENTIALS_VARIABLE);
+        self.inherited = Arc::new(inherited);
         self
     }
 
@@ -317,7 +320,7 @@ impl CommandVariables {
         ];
         let more = more.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let own = self.own.clone().into_iter().chain(more);
-        self.inherited.clone().into_iter().chain((*self.secrets).clone()).chain(own).collect()
+        (*self.inherited).clone().into_iter().chain((*self.secrets).clone()).chain(own).collect()
     }
 }
 
