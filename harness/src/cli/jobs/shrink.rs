@@ -156,10 +156,9 @@ pub(in crate::cli) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
     if let Some(episodes) = triggered_variants.iter_mut().find(|plan| plan.has_episodes()) {
         std::mem::swap(&mut original.plan, episodes);
     }
+    let is_reported = target.find_in(&original_run).is_some_and(RunViolation::is_in_report);
     let hint = match input.run_dir() {
-        _ if !target.find_in(&original_run).is_some_and(RunViolation::is_in_report) => {
-            ShrinkHint::default()
-        }
+        _ if !is_reported => ShrinkHint::default(),
         Some(dir) => ShrinkHint::from_run(dir, &original.plan),
         None => {
             let history = history_file::read_history(&input.history_path(), &args.history)?;
@@ -176,6 +175,7 @@ pub(in crate::cli) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
         run_args.extend(args.live.then(|| crate::jobs::live::REMOVE_DATA.into()));
     }
     let options = Options {
+        example: if is_reported && !args.live { input.run_dir().cloned() } else { None },
         target,
         triggered_variants,
         hint,

@@ -58,6 +58,8 @@ pub(crate) struct Options {
     /// Variants of the plan in which faults wait for an event, such as an election. They are tried
     /// if the original plan rarely reproduces the violation.
     pub(crate) triggered_variants: Vec<RunPlan>,
+    /// The original run, if its report shows the target. Its scenarios are tried before those variants.
+    pub(crate) example: Option<RunDirectory>,
     pub(crate) target: TargetFailure,
     pub(crate) hint: ShrinkHint,
     /// Extra arguments passed to every run.
@@ -171,6 +173,14 @@ fn job_terms(options: &Options, budget: Duration) -> JobTerms {
     }
 }
 
+/// Returns how long a trial of `plan` waits for its store to recover.
+fn trial_wait_ms(plan: &RunPlan) -> u64 {
+    let times = plan.system.spec().recovery_times;
+    let recovery_ms = times.map_or(0, |it| 2 * (it.restart_ms + it.failover_ms));
+    let bound_ms = plan.timing.recovery_bound_ms;
+    recovery_ms.max(bound_ms / TRIAL_WAIT_DIVISOR).min(bound_ms)
+}
+
 struct ShrinkSession<'a> {
     reproducer: Reproducer<'a>,
     target: TargetFailure,
@@ -234,6 +244,14 @@ impl ShrinkSession<'_> {
         };
         let mut best =
             (options.plan.clone(), self.measure_rate(&options.plan, INITIAL_REPRODUCTIONS, few)?);
+        if best.1.hits < INITIAL_REPRODUCTIONS
+            && let Some(scenario) = self.find_initial_scenario(options)?
+        {
+            let rate = self.measure_rate(&scenario, INITIAL_REPRODUCTIONS, RUNS_PER_VARIANT)?;
+            if rate.hits > best.1.hits {
+                best = (scenario, rate);
+            }
+        }
         for triggered in &options.triggered_variants {
             if best.1.hits >= INITIAL_REPRODUCTIONS || self.has_stopped() {
                 break;
@@ -387,29 +405,30 @@ impl ShrinkSession<'_> {
 
     /// Returns how much less than the recovery bound a trial of `plan` waits for missing writes.
     fn saved_wait_ms(&self, plan: &RunPlan) -> u64 {
-        let recovery =
-            plan.system.spec().recovery_times.map_or(0, |it| 2 * (it.restart_ms + it.failover_ms));
-        let (bound_ms, waits) =
-            (plan.timing.recovery_bound_ms, is_proved_by_waiting(&self.target.key.rule));
-        if waits { bound_ms.saturating_sub(recovery.max(bound_ms / TRIAL_WAIT_DIVISOR)) } else { 0 }
+        let waits = is_proved_by_waiting(&self.target.key.rule);
+        if waits { plan.timing.recovery_bound_ms - trial_wait_ms(plan) } else { 0 }
     }
 
     /// Returns whether the budget allows another shrinking run and still leaves enough to measure
-    /// the final plan's reproduction rate. Such a run takes `longer` than a trial.
-    fn has_budget(&self, longer: Duration) -> bool {
+    /// the final plan's reproduction rate, and to try it as a scenario.
+    fn has_budget(&self, plan: &RunPlan) -> bool {
+        // A final run waits longer than a trial.
+        let longer = Duration::from_millis(self.saved_wait_ms(plan));
         let total: Duration = self.recent_durations.iter().sum();
         let average = total / u32::try_from(self.recent_durations.len().max(1)).unwrap_or(1);
         let in_budget = self.budget.as_millis() / average.as_millis().max(1);
         let in_budget = u32::try_from(in_budget).unwrap_or(u32::MAX).min(self.runs_max);
         let last = (in_budget / 3).clamp(FINAL_RUNS_MIN, FINAL_RUNS * self.run_limit_factor);
-        self.started.elapsed() + average * (last + 1) + longer * FINAL_RUNS_MIN < self.budget
+        let reserved =
+            (average * last).max(self.time_for_scenarios(plan) + average * FINAL_RUNS_MIN);
+        self.started.elapsed() + average + reserved + longer * FINAL_RUNS_MIN < self.budget
             && self.runs.saturating_add(self.jobs + last) <= self.runs_max
     }
 }
 
 impl ShrinkOracle for ShrinkSession<'_> {
     fn test_plan(&mut self, plan: &RunPlan) -> Result<Option<CandidateResult>> {
-        if !self.has_budget(Duration::from_millis(self.saved_wait_ms(plan))) {
+        if !self.has_budget(plan) {
             return Ok(None);
         }
         let (saved_ms, mut plan) = (self.saved_wait_ms(plan), plan.clone());

@@ -4,39 +4,90 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use super::{FINAL_RUNS_MIN, ShrinkSession};
+use super::{FINAL_RUNS_MIN, Options, ShrinkSession, trial_wait_ms};
 use crate::jobs::AttemptOutcome;
-use crate::jobs::shrink::scenario::{ScenarioCandidate, candidates};
+use crate::jobs::shrink::scenario::{ScenarioCandidate, candidates, without_step};
 use crate::jobs::shrink::store::{FoundScenario, ReproductionRate};
 use crate::plan::RunPlan;
+use crate::results::RunDirectory;
+use crate::support::console::formatting::plural;
 use crate::support::console::stdout;
 use crate::support::seed::seed_for_run;
 
-/// Runs that each candidate gets.
-const TRIAL_RUNS: u32 = 4;
+/// A candidate without a reproduction in this many runs is dropped. Otherwise it gets as many more.
+const TRIAL_RUNS: u32 = 2;
 
 /// A candidate with this many reproductions ends the search.
 const TRIAL_HITS_ENOUGH: u32 = 3;
 
+/// A scenario of this many steps is short enough to read.
+const STEPS_ENOUGH: usize = 6;
+
 /// Fresh runs that measure the rate of the best candidate.
 const RATE_RUNS: u32 = 10;
 
+/// The search for a smaller plan leaves this share of the budget to scenarios.
+const BUDGET_DIVISOR: u32 = 4;
+
 impl ShrinkSession<'_> {
-    /// Uses at most two thirds of the remaining time, so that the plan's rate can be measured too.
-    pub(super) fn try_scenarios(&mut self, smallest: &RunPlan) -> Result<()> {
+    /// Returns the time that is set aside for the scenarios of `plan`.
+    pub(super) fn time_for_scenarios(&self, plan: &RunPlan) -> Duration {
         let is_simulated = self.run_limit_factor > 1;
+        if is_simulated || plan.upgrade.is_some() {
+            Duration::ZERO
+        } else {
+            self.budget / BUDGET_DIVISOR
+        }
+    }
+
+    /// Uses at most four fifths of the remaining time, so that the plan's rate can be measured too.
+    pub(super) fn try_scenarios(&mut self, smallest: &RunPlan) -> Result<()> {
         let Some(example) = self.store.last_failing_run() else { return Ok(()) };
-        if is_simulated || self.has_stopped() {
+        if self.time_for_scenarios(smallest).is_zero() || self.has_stopped() {
             return Ok(());
         }
-        let left = self.budget.saturating_sub(self.started.elapsed());
+        let fifth = self.budget.saturating_sub(self.started.elapsed()) / 5;
         let began = Instant::now();
-        let mut best: Option<(ScenarioCandidate, ReproductionRate)> = None;
-        for (index, candidate) in candidates(smallest, &example).into_iter().enumerate() {
-            if index == 0 {
-                stdout::print_note("trying the smallest run as a scenario");
+        let best = self.find_best_scenario(smallest, &example, began + 3 * fifth)?;
+        let Some((ScenarioCandidate { mut plan, run }, mut trial)) = best else { return Ok(()) };
+        for index in (0..n_steps(&plan)).rev() {
+            if n_steps(&plan) <= STEPS_ENOUGH {
+                break;
             }
-            let rate = self.run_scenario(&candidate.plan, TRIAL_RUNS, (began, left / 2))?;
+            let Some(smaller) = without_step(&plan, index) else { continue };
+            let rate = self.try_scenario(&smaller, began + 3 * fifth)?;
+            if rate.hits >= trial.hits.clamp(TRIAL_RUNS, TRIAL_HITS_ENOUGH) {
+                plan = smaller;
+                trial = rate;
+            }
+        }
+        let mut rate = self.run_scenario(&plan, RATE_RUNS, began + 4 * fifth)?;
+        // The trial flatters the candidate that won it, so it counts only if the other runs say little.
+        if rate.hits == 0 || rate.runs < 2 * TRIAL_RUNS {
+            rate = rate.plus(trial);
+        }
+        let lines = plan.scenario.map(|it| it.lines).unwrap_or_default();
+        self.store.save_scenario(FoundScenario { lines, rate, run })
+    }
+
+    /// Returns a scenario that reproduces the original run's failure, whose own plan rarely does.
+    pub(super) fn find_initial_scenario(&mut self, options: &Options) -> Result<Option<RunPlan>> {
+        let Some(example) = &options.example else { return Ok(None) };
+        let deadline = Instant::now() + self.time_for_scenarios(&options.plan);
+        let best = self.find_best_scenario(&options.plan, example, deadline)?;
+        Ok(best.map(|(candidate, _)| candidate.plan))
+    }
+
+    /// Tries the scenarios of `example`, which is a failed run of `plan`.
+    fn find_best_scenario(
+        &mut self,
+        plan: &RunPlan,
+        example: &RunDirectory,
+        deadline: Instant,
+    ) -> Result<Option<(ScenarioCandidate, ReproductionRate)>> {
+        let mut best: Option<(ScenarioCandidate, ReproductionRate)> = None;
+        for candidate in candidates(plan, example) {
+            let rate = self.try_scenario(&candidate.plan, deadline)?;
             if rate.hits > best.as_ref().map_or(0, |(_, best)| best.hits) {
                 best = Some((candidate, rate));
             }
@@ -44,25 +95,37 @@ impl ShrinkSession<'_> {
                 break;
             }
         }
-        let Some((ScenarioCandidate { plan, run }, trial)) = best else { return Ok(()) };
-        let mut rate = self.run_scenario(&plan, RATE_RUNS, (began, left * 2 / 3))?;
-        // The trial flatters the candidate that won it, so it counts only if the other runs say little.
-        if rate.hits == 0 || rate.runs < TRIAL_RUNS {
-            rate = ReproductionRate { hits: rate.hits + trial.hits, runs: rate.runs + trial.runs };
-        }
-        let lines = plan.scenario.map(|it| it.lines).unwrap_or_default();
-        self.store.save_scenario(FoundScenario { lines, rate, run })
+        Ok(best)
     }
 
-    /// Runs `plan` with new seeds, as a gate would. No run starts later than `limit` after `began`.
+    fn try_scenario(&mut self, plan: &RunPlan, deadline: Instant) -> Result<ReproductionRate> {
+        // A wait that cannot end would take the time of many runs.
+        let mut plan = plan.clone();
+        plan.timing.recovery_bound_ms = trial_wait_ms(&plan);
+        let plan = &plan;
+        let mut rate = self.run_scenario(plan, TRIAL_RUNS, deadline)?;
+        if rate.hits > 0 {
+            rate = rate.plus(self.run_scenario(plan, TRIAL_RUNS, deadline)?);
+        }
+        if rate.runs > 0 {
+            let steps = plural(n_steps(plan) as u64, "step");
+            stdout::print_note(&format!(
+                "a scenario of {steps} reproduced it in {} of {} runs",
+                rate.hits, rate.runs
+            ));
+        }
+        Ok(rate)
+    }
+
+    /// Runs `plan` with new seeds, as a gate would. No run starts after the `deadline`.
     fn run_scenario(
         &mut self,
         plan: &RunPlan,
         n_runs: u32,
-        (began, limit): (Instant, Duration),
+        deadline: Instant,
     ) -> Result<ReproductionRate> {
         let mut rate = ReproductionRate::default();
-        while rate.runs < n_runs && began.elapsed() < limit {
+        while rate.runs < n_runs && Instant::now() < deadline {
             let n_left = self.runs_max.saturating_sub(self.runs + FINAL_RUNS_MIN);
             let jobs = self.jobs.min(n_runs - rate.runs).min(n_left);
             if jobs == 0 {
@@ -78,4 +141,14 @@ impl ShrinkSession<'_> {
         }
         Ok(rate)
     }
+}
+
+impl ReproductionRate {
+    fn plus(self, other: ReproductionRate) -> ReproductionRate {
+        ReproductionRate { hits: self.hits + other.hits, runs: self.runs + other.runs }
+    }
+}
+
+fn n_steps(plan: &RunPlan) -> usize {
+    plan.scenario.as_ref().map_or(0, |it| it.lines.len())
 }

@@ -3,19 +3,17 @@
 use std::collections::BTreeMap;
 
 use squall_checker::check::evidence::leader_claims;
-use squall_checker::history::History;
 use squall_checker::history::mark::RunPhase;
 use squall_nemeses::Fault;
 
-use super::events::{CitedRequest, RecordedFault, recorded_faults, recorded_requests};
+use super::records::RunRecords;
 use super::text::{FaultPhrase, RequestWriter, fault_phrases};
+use crate::plan::RunWorkload;
 use crate::plan::replay::NS_PER_MS;
-use crate::plan::{RunPlan, RunWorkload, node_names};
 use crate::support::parse::duration::format_time_ms;
 
 /// Steps take some time themselves, so a shorter pause is left out.
 const PAUSE_MS_MIN: u64 = 150;
-const PAUSE_MS_MAX: u64 = 10_000;
 
 /// The time for which the workload runs if the run had no fault.
 const CALM_MS: u64 = 3_000;
@@ -30,15 +28,6 @@ pub(super) struct DraftStyle {
     pub(super) has_fixed_nodes: bool,
 }
 
-/// What a scenario can take from a failed run.
-pub(super) struct RunRecords<'a> {
-    plan: &'a RunPlan,
-    history: &'a History,
-    nodes: Vec<String>,
-    faults: Vec<RecordedFault>,
-    requests: Vec<CitedRequest>,
-}
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Moment {
     Heal(usize),
@@ -46,34 +35,7 @@ enum Moment {
     Request(usize),
 }
 
-impl<'a> RunRecords<'a> {
-    pub(super) fn read(
-        plan: &'a RunPlan,
-        history: &'a History,
-        counterexample: &str,
-    ) -> Option<Self> {
-        let faults = recorded_faults(history)?;
-        let mut requests = recorded_requests(counterexample);
-        // Every scenario ends with the final reads.
-        let final_ns = history.timeline().phase_began_ns(RunPhase::Final).unwrap_or(u64::MAX);
-        requests.retain(|it| it.began_ns < final_ns);
-        Some(RunRecords { plan, history, nodes: node_names(plan.system.nodes()), faults, requests })
-    }
-
-    pub(super) fn has_requests(&self) -> bool {
-        !self.requests.is_empty()
-    }
-
-    /// Returns the node that has claimed the leadership last, of those that claim it at `time_ns`.
-    fn leader_at(&self, time_ns: u64) -> Option<&'a str> {
-        let mut claiming = Vec::new();
-        for (_, claim) in leader_claims(self.history).into_iter().take_while(|it| it.0 <= time_ns) {
-            claiming.retain(|node| *node != claim.node);
-            claiming.extend(claim.leads.then_some(claim.node));
-        }
-        claiming.pop()
-    }
-
+impl RunRecords<'_> {
     fn moments(&self, style: DraftStyle) -> Vec<(u64, Moment)> {
         let mut moments = Vec::new();
         for (index, fault) in self.faults.iter().enumerate() {
@@ -164,7 +126,7 @@ impl Draft<'_> {
                 self.open_until_ns.clear();
                 self.lines.push("wait for requests".into());
             }
-            last_ns = Some(time_ns);
+            last_ns = Some(time_ns).filter(|ns| *ns > 0).or(last_ns);
             match moment {
                 Moment::Request(index) => self.request(index)?,
                 Moment::Heal(index) => self.heal(index),
@@ -185,7 +147,7 @@ impl Draft<'_> {
     }
 
     fn pause(&mut self, gap_ns: u64) {
-        let gap_ms = (gap_ns / NS_PER_MS).min(PAUSE_MS_MAX);
+        let gap_ms = (gap_ns / NS_PER_MS).min(self.records.pause_ms_max);
         if gap_ms >= PAUSE_MS_MIN {
             self.lines.push(format!("wait {}", format_time_ms(gap_ms.next_multiple_of(100))));
         }
@@ -307,8 +269,17 @@ impl Draft<'_> {
             || (matches!(first, RunWorkload::Counter(_)) && !key.contains('-'));
         let mut line = self.writer.write(request, is_counter)?;
         let next_ns = self.moments.get(self.position + 1).map_or(u64::MAX, |it| it.0);
-        let stays_open = request.ended_ns.is_none_or(|ended_ns| ended_ns > next_ns);
         let node = request.node.as_ref().filter(|it| self.records.nodes.contains(it));
+        let has_taken_over = |node: &&String| {
+            request.has_succeeded
+                && !self.style.has_fixed_nodes
+                && self.records.has_just_taken_over(node, request)
+        };
+        // Squall finds the node that serves by asking them all.
+        let is_at_new_leader = node.as_ref().is_some_and(has_taken_over);
+        let stays_open =
+            !is_at_new_leader && request.ended_ns.is_none_or(|ended_ns| ended_ns > next_ns);
+        let node = if is_at_new_leader { None } else { node };
         if let Some(node) = node {
             let words = self.words_for(std::slice::from_ref(node), true);
             // Only the store knows which of its nodes take writes.
@@ -321,7 +292,7 @@ impl Draft<'_> {
         if stays_open {
             self.open_until_ns.extend(request.ended_ns);
             line.insert_str(0, "begin ");
-        } else if request.has_succeeded && self.may_need_recovery(node) {
+        } else if is_at_new_leader || request.has_succeeded && self.may_need_recovery(node) {
             line.insert_str(0, "wait for ");
         }
         self.lines.push(line);

@@ -16,9 +16,11 @@ const REQUESTS_MAX: usize = 12;
 
 #[derive(Debug, Clone)]
 pub(super) struct RecordedFault {
+    pub(super) id: u64,
     pub(super) fault: Fault,
     pub(super) resolved: ResolvedFault,
     pub(super) program: Option<String>,
+    pub(super) asked_ns: u64,
     pub(super) began_ns: u64,
     /// The time at which its heal began.
     pub(super) ended_ns: u64,
@@ -49,9 +51,11 @@ pub(super) fn recorded_faults(history: &History) -> Option<Vec<RecordedFault>> {
             continue;
         }
         faults.push(RecordedFault {
+            id: injection.id,
             fault: recorded_fault(injection)?,
             resolved: recorded_receipt(injection)?.resolved,
             program: scopes.get(&injection.id).and_then(|scope| scope.program.clone()),
+            asked_ns: injection.asked_ns.unwrap_or(began_ns),
             began_ns,
             ended_ns: injection.heal_asked_ns.unwrap_or(u64::MAX),
         });

@@ -2,23 +2,30 @@
 //!
 //! ```text
 //! events  the run's faults, and the requests of its counterexample
+//! records those of them that a scenario repeats
 //! text    the words for one of them
 //! draft   their order, the names of their nodes, and the waits between them
+//! cuts    a scenario without one of its steps
 //! ```
 
+mod cuts;
 mod draft;
 mod events;
+mod records;
 mod text;
 
 use std::fs::File;
 
 use squall_checker::history::History;
 
-use self::draft::{DraftStyle, RunRecords};
+pub(super) use self::cuts::without_step;
+use self::draft::DraftStyle;
+use self::records::RunRecords;
 use crate::plan::RunPlan;
 use crate::plan::options::overrides::{ReplayOverrides, describe_changed_settings};
 use crate::plan::options::run_options::RunOptions;
 use crate::results::RunDirectory;
+use crate::results::saved_verdict::SavedVerdict;
 use crate::support::command_line::shell_quote;
 
 /// A scenario, and the plan that runs it.
@@ -84,10 +91,13 @@ fn drafts(plan: &RunPlan, history: &History, example: &RunDirectory) -> Vec<Vec<
         DraftStyle { has_fixed_nodes: true, ..workload },
     ];
     styles.retain(|style| !style.has_requests || records.has_requests());
+    let suspect = SavedVerdict::from_run_dir(example).and_then(|it| it.likely_fault_id());
     let mut drafts = Vec::new();
-    for lines in styles.into_iter().filter_map(|style| records.draft(style)) {
-        if !drafts.contains(&lines) {
-            drafts.push(lines);
+    for records in records.around(suspect).iter().chain([&records]) {
+        for lines in styles.iter().filter_map(|style| records.draft(*style)) {
+            if !drafts.contains(&lines) {
+                drafts.push(lines);
+            }
         }
     }
     drafts
