@@ -71,7 +71,7 @@ fn a_program_observes_only_the_differences_that_the_manual_lists() {
     let mut without = observe(&squall, &["--no-sandbox"]);
     assert_eq!(within.len(), probe.matches("@probe").count());
     for (name, words) in DIFFERENCES {
-        assert!(include_str!("../../../docs/install.md").contains(words), "{words}");
+        assert!(include_str!("../../../docs/limits.md").contains(words), "{words}");
         assert!(within.remove(name).and(without.remove(name)).is_some(), "{name}");
     }
     assert_eq!(within, without);
