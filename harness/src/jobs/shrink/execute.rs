@@ -139,7 +139,7 @@ pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
         }
         _ => session.choose_initial_plan(options)?,
     };
-    let plan = session.shrink_and_measure_rate(plan)?;
+    let plan = session.shrink_and_measure_rate(plan, options)?;
     session.store.folder.remove(RUNNING);
     session.store.save_state()?;
     session.store.annotate_plan_file(&plan)?;
@@ -263,7 +263,7 @@ impl ShrinkSession<'_> {
             ));
             let rate = self.measure_rate(triggered, INITIAL_REPRODUCTIONS, RUNS_PER_VARIANT)?;
             // The same number of hits in fewer runs is a higher rate.
-            if (rate.hits, best.1.runs) > (best.1.hits, rate.runs) {
+            if rate.hits > 0 && (rate.hits, best.1.runs) > (best.1.hits, rate.runs) {
                 best = (triggered.clone(), rate);
             }
         }
@@ -282,7 +282,7 @@ impl ShrinkSession<'_> {
     }
 
     /// Shrinks `plan`, then measures how often the resulting plan reproduces the violation.
-    fn shrink_and_measure_rate(&mut self, mut plan: RunPlan) -> Result<RunPlan> {
+    fn shrink_and_measure_rate(&mut self, mut plan: RunPlan, options: &Options) -> Result<RunPlan> {
         let before = self.store.state.before;
         if before.hits == 0 || self.is_interrupted() {
             return Ok(plan);
@@ -297,7 +297,7 @@ impl ShrinkSession<'_> {
             self.store.save_state()?;
         }
         if is_new || self.store.state.scenario.is_none() {
-            self.try_scenarios(&plan)?;
+            self.try_scenarios(&plan, options)?;
         }
         let last = FINAL_RUNS * self.run_limit_factor;
         while !self.is_interrupted() && self.store.state.after.runs < last {

@@ -41,14 +41,18 @@ impl ShrinkSession<'_> {
     }
 
     /// Uses at most four fifths of the remaining time, so that the plan's rate can be measured too.
-    pub(super) fn try_scenarios(&mut self, smallest: &RunPlan) -> Result<()> {
+    pub(super) fn try_scenarios(&mut self, smallest: &RunPlan, options: &Options) -> Result<()> {
         let Some(example) = self.store.last_failing_run() else { return Ok(()) };
         if self.time_for_scenarios(smallest).is_zero() || self.has_stopped() {
             return Ok(());
         }
         let fifth = self.budget.saturating_sub(self.started.elapsed()) / 5;
         let began = Instant::now();
-        let best = self.find_best_scenario(smallest, &example, began + 3 * fifth)?;
+        let mut best = self.find_best_scenario(smallest, &example, began + 2 * fifth)?;
+        // The original run may show the same failure in a simpler way.
+        if let (None, Some(original)) = (&best, &options.example) {
+            best = self.find_best_scenario(&options.plan, original, began + 3 * fifth)?;
+        }
         let Some((ScenarioCandidate { mut plan, run }, mut trial)) = best else { return Ok(()) };
         for index in (0..n_steps(&plan)).rev() {
             if n_steps(&plan) <= STEPS_ENOUGH {
@@ -109,9 +113,10 @@ impl ShrinkSession<'_> {
         }
         if rate.runs > 0 {
             let steps = plural(n_steps(plan) as u64, "step");
+            let runs = plural(rate.runs.into(), "run");
             stdout::print_note(&format!(
-                "a scenario of {steps} reproduced it in {} of {} runs",
-                rate.hits, rate.runs
+                "a scenario of {steps} reproduced it in {} of {runs}",
+                rate.hits
             ));
         }
         Ok(rate)
