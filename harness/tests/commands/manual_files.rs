@@ -19,7 +19,7 @@ fn complete_cluster_file(example: &str, fields: &Value) -> String {
     let required = [
         ("port nodes role", "port = 1\n"),
         ("run nodes role image programs", "run = 'store $PEERS'\n"),
-        ("client protocol http tcp command driver", "client = 'true'\n"),
+        ("client protocol http grpc tcp command driver", "client = 'true'\n"),
     ];
     let missing = required.iter().filter(|it| it.0.split(' ').all(|name| fields[name].is_null()));
     String::from_iter(missing.map(|it| it.1)) + example
@@ -64,6 +64,10 @@ fn every_toml_example_loads() {
     let file = "port = 1\nrun = 'store $PEERS'\nclient = 'true'\nleader = 'true'";
     fs::write(squall.dir().join("squall.toml"), file).unwrap();
     fs::write(squall.dir().join("stale.txt"), "read x\n").unwrap();
+    let proto = "syntax = 'proto3'; message Entry { string key = 1; string value = 2; }
+        service Store { rpc Get(Entry) returns (Entry); rpc Put(Entry) returns (Entry); }";
+    fs::create_dir(squall.dir().join("proto")).unwrap();
+    fs::write(squall.dir().join("proto/store.proto"), proto).unwrap();
     fs::create_dir(squall.dir().join("old")).unwrap();
     for program in ["store", "old/store"] {
         std::os::unix::fs::symlink("/bin/true", squall.dir().join(program)).unwrap();
