@@ -153,7 +153,7 @@ impl Dialogue {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .unwrap();
+            .expect("the run starts");
         let answers = BufReader::new(child.stdout.take().expect("a pipe")).lines();
         Dialogue { child, answers }
     }
