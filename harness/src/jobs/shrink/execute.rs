@@ -124,6 +124,7 @@ pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
         recent_durations: VecDeque::new(),
         has_conclusive_run: false,
         errors: BTreeSet::new(),
+        untried_original: options.example.clone(),
     };
     let plan = match before {
         Some(mut plan) if session.store.state.before.hits > 0 => {
@@ -199,6 +200,8 @@ struct ShrinkSession<'a> {
     has_conclusive_run: bool,
     /// The errors of inconclusive runs that have been printed.
     errors: BTreeSet<String>,
+    /// The original run, until its scenarios have been tried.
+    untried_original: Option<RunDirectory>,
 }
 
 impl ShrinkSession<'_> {

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use squall_checker::check::final_state::is_proved_by_waiting;
 
 use super::{FINAL_RUNS_MIN, Options, ShrinkSession, trial_wait_ms};
 use crate::jobs::AttemptOutcome;
@@ -50,8 +51,8 @@ impl ShrinkSession<'_> {
         let began = Instant::now();
         let mut best = self.find_best_scenario(smallest, &example, began + 2 * fifth)?;
         // The original run may show the same failure in a simpler way.
-        if let (None, Some(original)) = (&best, &options.example) {
-            best = self.find_best_scenario(&options.plan, original, began + 3 * fifth)?;
+        if best.is_none() {
+            best = self.find_original_scenario(options, began + 3 * fifth)?;
         }
         let Some((ScenarioCandidate { mut plan, run }, mut trial)) = best else { return Ok(()) };
         for index in (0..n_steps(&plan)).rev() {
@@ -76,10 +77,21 @@ impl ShrinkSession<'_> {
 
     /// Returns a scenario that reproduces the original run's failure, whose own plan rarely does.
     pub(super) fn find_initial_scenario(&mut self, options: &Options) -> Result<Option<RunPlan>> {
-        let Some(example) = &options.example else { return Ok(None) };
         let deadline = Instant::now() + self.time_for_scenarios(&options.plan);
-        let best = self.find_best_scenario(&options.plan, example, deadline)?;
+        let best = self.find_original_scenario(options, deadline)?;
         Ok(best.map(|(candidate, _)| candidate.plan))
+    }
+
+    /// Tries the scenarios of the original run, at most once in a session.
+    fn find_original_scenario(
+        &mut self,
+        options: &Options,
+        deadline: Instant,
+    ) -> Result<Option<(ScenarioCandidate, ReproductionRate)>> {
+        match self.untried_original.take() {
+            Some(original) => self.find_best_scenario(&options.plan, &original, deadline),
+            None => Ok(None),
+        }
     }
 
     /// Tries the scenarios of `example`, which is a failed run of `plan`.
@@ -103,9 +115,12 @@ impl ShrinkSession<'_> {
     }
 
     fn try_scenario(&mut self, plan: &RunPlan, deadline: Instant) -> Result<ReproductionRate> {
-        // A wait that cannot end would take the time of many runs.
+        // A wait that cannot end would take the time of many runs. But a trial's result may be
+        // printed, so it waits in full if only waiting proves the violation.
         let mut plan = plan.clone();
-        plan.timing.recovery_bound_ms = trial_wait_ms(&plan);
+        if !is_proved_by_waiting(&self.target.key.rule) {
+            plan.timing.recovery_bound_ms = trial_wait_ms(&plan);
+        }
         let plan = &plan;
         let mut rate = self.run_scenario(plan, TRIAL_RUNS, deadline)?;
         if rate.hits > 0 {
