@@ -62,7 +62,8 @@ fn an_error_that_follows_writes_is_not_proposed_for_missing_keys() {
     let Some(squall) = cluster_or_skip().map(Squall::with_default_output) else { return };
     write_store(&squall, "stumbles", "usual.nodes = 1", "");
     let first = run_subcommand(&squall, "run", CALM);
-    assert!(first.stderr.contains("absent = ['no such entry']\n"), "{}", first.text());
+    let rules = first.stderr.lines().map(str::trim).filter(|it| it.starts_with("absent = "));
+    assert_eq!(Vec::from_iter(rules), ["absent = ['no such entry']"], "{}", first.text());
 }
 
 #[test]
