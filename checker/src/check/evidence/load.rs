@@ -69,7 +69,7 @@ pub(super) fn check_writes_acknowledged(
     if acknowledged.count() == 0 {
         evidence.needs_self_test = true;
         evidence.record_missing_essential_evidence(
-            format!("the store accepts no writes: {}", unacknowledged(n_attempts, "")),
+            format!("no write succeeded: {}", unacknowledged(n_attempts, "")),
             "see the clients' errors in the report, and run the client self-test",
         );
     } else if let (Some(healed_ns), Some(0)) = (healed_ns, evidence.writes_after_last_heal) {
