@@ -68,6 +68,15 @@ fn an_error_that_follows_writes_is_not_proposed_for_missing_keys() {
 
 #[test]
 #[ignore = "slow: runs a real cluster"]
+fn a_store_that_stops_keeping_writes_during_the_exchange_is_left_to_the_checker() {
+    let Some(squall) = cluster_or_skip().map(Squall::with_default_output) else { return };
+    write_store(&squall, "stumbles wedges", "usual.nodes = 1", "");
+    let output = run_store(&squall, CALM, 1);
+    assert!(output.contains("lost"), "{output}");
+}
+
+#[test]
+#[ignore = "slow: runs a real cluster"]
 fn nodes_join_the_first_one_once_it_serves_and_after_restarts() {
     let Some(squall) = cluster_or_skip() else { return };
     write_store(&squall, "join", "first_run = 'python3 store.py bootstrap'", "");

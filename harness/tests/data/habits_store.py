@@ -40,6 +40,8 @@ def answer(path, body):
             return 500, "compacting" if any(recent[-4:]) else "no such entry"
         if not body:
             return 200, data.get(path, "")
+        if "wedges" in habits and data:
+            return 200, ""
         log.write(f"{path} {body.decode()}\n")
         data[path] = body.decode()
     if "conflict" in habits and "squall" not in path and next(writes) % 5 == 0:

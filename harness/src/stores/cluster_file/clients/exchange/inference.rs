@@ -5,14 +5,15 @@
 //! because the exchange sees no faults.
 
 use anyhow::{Result, bail};
-use squall_workloads::ObservedValue;
+use squall_workloads::{ClientOperation, ObservedValue};
 
 use super::super::redirect_targets::RedirectTargets;
 use super::super::requests::wording::names_missing_key;
 use super::super::requests::{InferredRules, ResponseRules};
 use super::diagnosis::SurveyProblem;
+use super::operations::TRIAL_VALUE;
 use super::survey::{NodeResponses, NodeSurvey};
-use super::{ExchangeAttempt, OpeningExchange};
+use super::{ExchangeAttempt, FAILED, OpeningExchange};
 
 /// Each rule can reveal the need for the next: refusals show only once values are understood.
 pub(super) const INFERENCES_MAX: usize = 3;
@@ -29,7 +30,7 @@ impl OpeningExchange<'_> {
             && survey.problem().is_some_and(|it| it != SurveyProblem::NoService)
             && self.system.requests.as_ref().is_some_and(|it| it.forget_inferred_rules())
         {
-            survey = self.visit_nodes(survey.object).await?;
+            survey = self.visit_nodes_again(&survey).await?;
         }
         let mut n_inferences = 0;
         while let Some(problem) = survey.problem() {
@@ -40,7 +41,33 @@ impl OpeningExchange<'_> {
             if !self.is_first || n_inferences > INFERENCES_MAX || !self.infer(proved) {
                 bail!(diagnosis.message);
             }
-            survey = self.visit_nodes(survey.object).await?;
+            survey = self.visit_nodes_again(&survey).await?;
+        }
+        Ok(survey)
+    }
+
+    /// Repeats the `earlier` survey under the current rules. If the store has stopped keeping writes
+    /// meanwhile, one that it did keep shows what the responses mean, and the run judges the rest.
+    async fn visit_nodes_again(&self, earlier: &NodeSurvey) -> Result<NodeSurvey> {
+        let survey = self.visit_nodes(NodeSurvey::new(earlier.object)).await?;
+        let (Some(kept), Some(rules), []) =
+            (earlier.effective.first(), self.rules(), &survey.effective[..])
+        else {
+            return Ok(survey);
+        };
+        let mut kept = kept.clone();
+        if let Some(response) = &kept.write.response {
+            kept.write.outcome =
+                rules.classify(&ClientOperation::write(&*kept.key, TRIAL_VALUE), response);
+        }
+        let mut survey = NodeSurvey::new(earlier.object);
+        survey.unread.push(kept.clone());
+        let survey = self.visit_nodes(survey).await?;
+        if survey.effective.is_empty() {
+            bail!(
+                "{FAILED}: the store returned this write at first, but then neither it nor later ones\n{}",
+                kept.write.quote()
+            );
         }
         Ok(survey)
     }

@@ -191,7 +191,7 @@ impl NodeSurvey {
 impl OpeningExchange<'_> {
     /// Checks that the store works, and learns what its responses mean.
     pub(super) async fn survey(&self, object: TrialObject) -> Result<()> {
-        let survey = self.resolve(self.visit_nodes(object).await?).await?;
+        let survey = self.resolve(self.visit_nodes(NodeSurvey::new(object)).await?).await?;
         let rules = self.rules();
         if let Some(rules) = &rules {
             survey.confirm_responses(rules);
@@ -216,8 +216,8 @@ impl OpeningExchange<'_> {
     }
 
     /// Visits the nodes in turn until one works and no other shows a problem, or time is up.
-    pub(super) async fn visit_nodes(&self, object: TrialObject) -> Result<NodeSurvey> {
-        let (mut survey, limit) = (NodeSurvey::new(object), self.deadline());
+    pub(super) async fn visit_nodes(&self, mut survey: NodeSurvey) -> Result<NodeSurvey> {
+        let limit = self.deadline();
         let (mut since_effect, mut n_visits) = (None, 0);
         let short = self.work.operation_timeout.max(SHORT_ATTEMPT_TIMEOUT);
         for member in self.visits() {
