@@ -254,6 +254,8 @@ pub struct ReadQuestion {
     pub problem: String,
     /// The possible answers.
     pub answers: Vec<ReadAnswer>,
+    /// Whether the first answer is the likeliest one, and accounts for the whole file.
+    pub is_proposal: bool,
 }
 
 /// One answer to a [`ReadQuestion`].

@@ -21,6 +21,7 @@
 #![forbid(unsafe_code)]
 
 mod assemble;
+mod completion;
 mod data_types;
 mod detect;
 mod edn;
@@ -76,6 +77,7 @@ use self::omissions::InputOmissions;
 pub use self::records::FieldMapping;
 use self::records::{RecordSample, RecordSyntax};
 pub use self::records::{guess_function, is_known_function};
+pub use self::repairs::OWN_MODEL_ADVICE;
 use self::route::ReaderChoice;
 pub use self::saved_file::ReopenFile;
 use self::text::{FileOrigin, FileTail, ImportAmbiguities, PeekedSource, ReadDiagnostics};

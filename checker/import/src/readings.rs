@@ -7,7 +7,8 @@
 //! | Is a skipped row an operation? | without it, with it |
 //! | Does a field for a model program or of Porcupine have a role? | without it, with it |
 
-use super::gaps::{FieldGaps, complete_items, read_with_proposal};
+use super::completion::{Completion, read_with_proposal};
+use super::gaps::FieldGaps;
 use super::interpret::{HistoryInterpretations, Interpretation, ReadingQuestion, Relevance};
 use super::records::{WordDoubt, has_quoted_and_bare_keys, is_known_function};
 use super::saved_file::SavedFile;
@@ -50,8 +51,14 @@ pub(crate) fn add_readings(
     }
     let set = &mut file.interpretations;
     set.omissions.gaps = match saved {
-        _ if !is_home_made || gaps.fields.is_empty() => FieldGaps::default(),
-        Some(saved) => FieldGaps { fields: gaps.fields, ..complete_items(saved, Vec::new()) },
+        _ if !is_home_made => FieldGaps::default(),
+        _ if gaps.fields.is_empty() && !set.has_unknown_functions() => FieldGaps::default(),
+        Some(saved) => match Completion::find(saved, Vec::new()) {
+            completion if gaps.fields.is_empty() && !completion.is_plausible() => {
+                FieldGaps::default()
+            }
+            completion => FieldGaps { fields: gaps.fields, ..completion.gaps },
+        },
         None => FieldGaps { proposals: Vec::new(), ..gaps },
     };
     if ambiguities.origin != FileOrigin::Tool {

@@ -2,16 +2,18 @@
 
 use std::cmp::Reverse;
 
-use squall_history::error::{HistoryReadError, ReadErrorKind};
+use squall_history::error::{HistoryReadError, ReadAnswer, ReadErrorKind, ReadQuestion};
 
-use super::FieldMapping;
-use super::gaps::complete_items;
+use super::completion::Completion;
+use super::gaps::FieldGaps;
 use super::records::{
-    DURATION_NAMES, RecordSample, complete_answers, count_distinct_results,
-    count_reads_of_written_values,
+    DURATION_NAMES, RoleProposal, count_distinct_results, count_reads_of_written_values,
 };
-use super::route;
 use super::saved_file::SavedFile;
+use super::{FieldMapping, format_name_list};
+
+/// What to do with a data type that has no built-in model.
+pub const OWN_MODEL_ADVICE: &str = "write your own model and pass it with `--model-program`";
 
 /// The roles that are tried for each field of a refused file.
 const REPAIR_ROLES: [&str; 9] =
@@ -22,70 +24,90 @@ const REPAIR_FIELDS_MAX: usize = 12;
 
 const REPAIRS_MAX: usize = 3;
 
-/// Returns the option that opens the unrecognised objects of a file, if reads then return values
-/// that were written.
-fn find_wrapper_option(sample: &RecordSample, saved: &SavedFile) -> Option<String> {
-    let mapping = &saved.options.fields;
-    let fits = sample.ways_to_open_wrappers(mapping).into_iter().rev().filter_map(|items| {
-        let file = saved.read_with(mapping.with_items(&items)).ok()?;
-        Some((count_reads_of_written_values(&file.interpretations.main.history), items))
-    });
-    let (_, items) = fits.filter(|it| it.0 > 0).max_by_key(|it| it.0)?;
-    Some(mapping.to_fields_option(complete_items(saved, items).items))
+/// Adds to a refusal the option with which the file can be read.
+pub(crate) fn add_repairs(error: HistoryReadError, saved: &SavedFile) -> HistoryReadError {
+    use ReadErrorKind::{Binary, Edn, Foreign, Io, Json};
+    if matches!(error.kind, Io(_) | Json(_) | Edn(_) | Binary(_) | Foreign(_)) {
+        return error;
+    }
+    let completion = Completion::find(saved, Vec::new());
+    let mut question = match &error.kind {
+        ReadErrorKind::Question(question) => question.clone(),
+        _ => ReadQuestion { problem: error.to_string(), answers: Vec::new(), is_proposal: false },
+    };
+    let names_option = question.problem.contains("type `") && !question.problem.contains("=…");
+    if let Some(obstacle) = &completion.gaps.obstacle {
+        question.problem += &format!("; {obstacle}; {OWN_MODEL_ADVICE}");
+        question.answers.clear();
+    } else if completion.is_plausible() && !completion.gaps.items.is_empty() {
+        propose(&mut question, &completion.gaps, &saved.options.fields);
+    } else if !question.answers.is_empty() && !question.to_string().contains("=…") || names_option
+    {
+        question.answers = complete_answers(question.answers, saved);
+    } else if !add_alternatives(&mut question, saved) {
+        return error;
+    }
+    HistoryReadError { kind: ReadErrorKind::Question(question), ..error }
 }
 
-/// Adds to a refusal the options with which the file can be read, unless it already names one.
-pub(crate) fn add_repairs(mut error: HistoryReadError, saved: &SavedFile) -> HistoryReadError {
-    let (message, mapping) = (error.kind.to_string(), &saved.options.fields);
-    let is_about_syntax =
-        matches!(error.kind, ReadErrorKind::Io(_) | ReadErrorKind::Json(_) | ReadErrorKind::Edn(_))
-            || matches!(error.kind, ReadErrorKind::Binary(_) | ReadErrorKind::Foreign(_));
-    if is_about_syntax {
-        return error;
+fn answer(purpose: String, items: Vec<String>, mapping: &FieldMapping) -> ReadAnswer {
+    ReadAnswer { purpose, option: mapping.to_fields_option(items.clone()), items }
+}
+
+/// Makes `gaps` the first answer, and keeps the others that contradict it.
+fn propose(question: &mut ReadQuestion, gaps: &FieldGaps, mapping: &FieldMapping) {
+    let mut steps = Vec::from_iter(gaps.proposals.iter().map(RoleProposal::describe));
+    let ignored = gaps.ignored_names();
+    if !ignored.is_empty() {
+        let names = format_name_list(&ignored);
+        steps.push(format!("ignore {names}, if that does not change what an operation means"));
     }
-    let sample = (saved.open)().ok().and_then(|it| route::sample_start(it, mapping));
-    if let Some(option) = sample.as_ref().and_then(|it| find_wrapper_option(it, saved)) {
-        let message = format!("the operations' fields are in nested objects; type `{option}`");
-        return HistoryReadError { kind: ReadErrorKind::Meaning(message), ..error };
+    if !steps.is_empty() {
+        question.problem += &format!("; proposal: {}", steps.join("; "));
     }
-    if message.contains("type `") && !message.contains("=…") {
-        if let ReadErrorKind::Question(question) = &mut error.kind {
-            complete_answers(question, mapping, |items| complete_items(saved, items).items);
-        }
-        return error;
-    }
-    let best = find_repair_items(saved, mapping);
-    let mut completed =
-        Vec::from_iter(best.into_iter().map(|item| complete_items(saved, vec![item]).items));
-    // An option that explains more fields is the likelier one.
-    let count_ignored =
-        |items: &Vec<String>| items.iter().filter(|it| it.starts_with("ignore=")).count();
-    let n_fewest = completed.iter().map(count_ignored).min();
-    completed.retain(|items| Some(count_ignored(items)) == n_fewest);
-    let options = Vec::from_iter(
-        completed.into_iter().map(|items| format!("`{}`", mapping.to_fields_option(items))),
-    );
-    let mut repairs = Vec::new();
-    if !options.is_empty() {
-        repairs.push(format!("if it fits the field's meaning, type {}", options.join(" or ")));
-    }
-    if !mapping.keeps_operations_verbatim() && saved.read_with(mapping.clone().verbatim()).is_ok() {
-        repairs.push("a model of your own can read this file: pass `--model-program`".to_owned());
-    }
-    if repairs.is_empty() {
-        return error;
-    }
-    let message = format!("{message}; {}", repairs.join("; "));
-    let kind = match error.kind {
-        ReadErrorKind::Meaning(_) | ReadErrorKind::Question(_) => ReadErrorKind::Meaning(message),
-        _ => ReadErrorKind::OfClient(message),
+    let is_included = |it: &ReadAnswer| it.items.iter().all(|item| gaps.items.contains(item));
+    let purpose = question.answers.iter().find(|it| is_included(it)).map(|it| it.purpose.clone());
+    question
+        .answers
+        .retain(|it| !is_included(it) && !it.purpose.is_empty() && !it.option.contains('…'));
+    question.answers.insert(0, answer(purpose.unwrap_or_default(), gaps.items.clone(), mapping));
+    question.is_proposal = true;
+}
+
+fn complete_answers(answers: Vec<ReadAnswer>, saved: &SavedFile) -> Vec<ReadAnswer> {
+    let complete = |it: ReadAnswer| {
+        answer(it.purpose, Completion::find(saved, it.items).gaps.items, &saved.options.fields)
     };
-    HistoryReadError { kind, ..error }
+    answers.into_iter().map(complete).collect()
+}
+
+/// Lists other ways to read the file. Returns whether there are any.
+fn add_alternatives(question: &mut ReadQuestion, saved: &SavedFile) -> bool {
+    let mapping = &saved.options.fields;
+    let mut completions = Vec::new();
+    for item in find_repair_items(saved, mapping) {
+        let completion = Completion::find(saved, vec![item.clone()]);
+        if completion.is_plausible() {
+            completions.push((item, completion.gaps));
+        }
+    }
+    // An option that explains more fields is the likelier one.
+    let n_fewest = completions.iter().map(|it| it.1.ignored_names().len()).min();
+    completions.retain(|it| Some(it.1.ignored_names().len()) == n_fewest);
+    let is_readable_verbatim =
+        !mapping.keeps_operations_verbatim() && saved.read_with(mapping.clone().verbatim()).is_ok();
+    if is_readable_verbatim {
+        question.problem += "; a model of your own can read this file: pass `--model-program`";
+    }
+    for (item, gaps) in completions {
+        question.answers.push(answer(format!("`{item}`"), gaps.items, mapping));
+    }
+    is_readable_verbatim || n_fewest.is_some()
 }
 
 /// Returns the single items that make the file readable with `mapping`, and that fit its values best.
 pub(crate) fn find_repair_items(saved: &SavedFile, mapping: &FieldMapping) -> Vec<String> {
-    let sample = (saved.open)().ok().and_then(|it| route::sample_start(it, mapping));
+    let sample = saved.sample_for(mapping);
     let value_names = sample.as_ref().map(|it| it.names_of_results(mapping)).unwrap_or_default();
     let mut names = sample.map(|it| it.unrecognized_names(mapping)).unwrap_or_default();
     // Durations repeat, so reads would seem to return what was written.

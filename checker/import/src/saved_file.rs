@@ -60,6 +60,14 @@ impl SavedFile {
         self.read(fields).map(|(file, _)| file)
     }
 
+    /// Returns the records from which a reading with `mapping` infers the layout.
+    pub(crate) fn sample_for(&self, mapping: &FieldMapping) -> Option<RecordSample> {
+        match &self.sample {
+            Some(whole) => Some(whole.clone().for_mapping(mapping)),
+            None => route::sample_start((self.open)().ok()?, mapping),
+        }
+    }
+
     /// Reads the file by a sample of all its lines, if the `first` reading depended on where a field
     /// first appears.
     fn read_by_whole_sample(&mut self, first: ReadResult) -> ReadResult {

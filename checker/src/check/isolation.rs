@@ -345,9 +345,22 @@ fn finding_when_no_level_is_given(levels: &IsolationReport) -> RuleFinding {
             .into_iter()
             .chain(violation_evidence(violation).into_iter().map(|line| format!("  {line}")))
     });
-    RuleFinding::new(Rule::Isolation, Verdict::Unknown, message)
+    let finding = RuleFinding::new(Rule::Isolation, Verdict::Unknown, message)
         .with_evidence(describe_satisfied_levels(levels))
-        .with_evidence(violations)
+        .with_evidence(violations);
+    let snapshots = IsolationLevel {
+        isolation: Isolation::SnapshotIsolation,
+        ..IsolationLevel::READ_COMMITTED
+    };
+    if levels.holds(snapshots) != Some(false) {
+        return finding;
+    }
+    let condition = "the store promises snapshot isolation or serializability".to_owned();
+    finding.with_remedy(Remedy::Assume(Assumption {
+        condition,
+        option: "--promises",
+        value: "si".into(),
+    }))
 }
 
 fn violation_finding(levels: &IsolationReport, level: IsolationLevel) -> RuleFinding {

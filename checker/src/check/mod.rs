@@ -70,8 +70,8 @@ pub use self::scenario::{describe_response, recorded_steps};
 pub use self::traces::unrecorded_trace_violations;
 pub use self::vacuity::is_conclusive;
 pub use crate::finding::{
-    CrashNaming, FindingDetail, Remedy, Rule, RuleFinding, ViolationClass, ViolationKind,
-    WorkloadGuarantee,
+    Assumption, CrashNaming, FindingDetail, Remedy, Rule, RuleFinding, ViolationClass,
+    ViolationKind, WorkloadGuarantee,
 };
 use crate::history::History;
 use crate::history::timeline::Timeline;

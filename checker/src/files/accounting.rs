@@ -1,11 +1,14 @@
 //! Withdraws a verdict that may depend on a part of the file that Squall does not understand.
 
 use super::agreement::is_relevant;
+use super::unknown_functions::CUSTOM_MODEL_HINT;
 use super::unnamed_clients::doubt_unnamed_clients;
 use crate::check::CheckResult;
 use crate::check::client_ties::doubt_simultaneous_rows;
 use crate::finding::{Remedy, Rule, RuleFinding};
-use crate::formats::{FieldGaps, FieldMapping, HistoryInterpretations, format_name_list};
+use crate::formats::{
+    FieldGaps, FieldMapping, HistoryInterpretations, OWN_MODEL_ADVICE, format_name_list,
+};
 use crate::note::Note;
 use crate::verdict::Verdict;
 
@@ -33,12 +36,42 @@ pub(super) fn account_for_input(
         let finding = describe_gaps(&omissions.gaps, &file.fields, &result);
         result.notes.retain(|it| !matches!(it, Note::OtherReading(_)));
         result = result.withdrawn(finding);
+    } else if !omissions.gaps.items.is_empty() && result.verdict == Verdict::Unknown {
+        result = propose_functions(file, result);
     }
     if !file.main.history.has_real_time() {
         result.notes.push(Note::NoRealTime);
     }
     result.notes.extend(omissions.notes().into_iter().map(Note::Import));
     result
+}
+
+/// Replaces the advice on unknown functions with the mapping that makes them standard ones.
+fn propose_functions(file: &HistoryInterpretations, result: CheckResult) -> CheckResult {
+    let gaps = &file.omissions.gaps;
+    let Some(doubt) = result.most_severe_finding().filter(|it| it.rule == Rule::Operations) else {
+        return result;
+    };
+    let items = file.fields.items_with(gaps.items.clone()).join(",");
+    let finding = RuleFinding::unknown(Rule::Operations, doubt.message.clone())
+        .with_evidence(describe_proposals(gaps))
+        .with_evidence([CUSTOM_MODEL_HINT.to_owned()])
+        .with_remedy(Remedy::MapFields(items, None));
+    result.withdrawn(finding)
+}
+
+fn describe_proposals(gaps: &FieldGaps) -> Vec<String> {
+    let mut lines =
+        Vec::from_iter(gaps.proposals.iter().map(|it| format!("proposal: {}", it.describe())));
+    let ignored = gaps.ignored_names();
+    if !ignored.is_empty() {
+        lines.push(format!(
+            "proposal: ignore {}; a field that changes what an operation means needs a role from \
+             docs/formats.md instead, or a model of your own",
+            format_name_list(&ignored)
+        ));
+    }
+    lines
 }
 
 fn describe_failure(result: &CheckResult) -> Option<String> {
@@ -56,6 +89,10 @@ fn describe_gaps(gaps: &FieldGaps, mapping: &FieldMapping, without: &CheckResult
     let message =
         format!("Squall does not know what {subject}; without {pronoun}, the verdict is {verdict}");
     let mut evidence = Vec::from_iter(describe_failure(without));
+    if let Some(obstacle) = &gaps.obstacle {
+        let finding = RuleFinding::unknown(Rule::Interpretation, message);
+        return finding.with_advice(format!("{obstacle}; {OWN_MODEL_ADVICE}"));
+    }
     let names_functions = gaps.proposals.iter().any(|it| !gaps.fields.contains(&it.fields[0]));
     if verdict == Verdict::Unknown
         && !names_functions
@@ -64,21 +101,7 @@ fn describe_gaps(gaps: &FieldGaps, mapping: &FieldMapping, without: &CheckResult
         evidence.push(format!("without {pronoun}: {}", doubt.message));
         evidence.extend(doubt.evidence.first().cloned());
     }
-    for proposal in &gaps.proposals {
-        evidence.push(format!(
-            "proposal: read {} as {}",
-            format_name_list(&proposal.fields),
-            proposal.role
-        ));
-    }
-    let ignored = Vec::from_iter(gaps.items.iter().filter_map(|it| it.strip_prefix("ignore=")));
-    if !ignored.is_empty() {
-        evidence.push(format!(
-            "proposal: ignore {}; a field that changes what an operation means needs a role from \
-             docs/formats.md instead, or a model of your own",
-            format_name_list(&ignored)
-        ));
-    }
+    evidence.extend(describe_proposals(gaps));
     // A field that gets a role may answer the question itself.
     let assumption = match without.most_severe_finding().and_then(|it| it.remedy.as_ref()) {
         Some(remedy) if gaps.proposals.is_empty() => remedy.assumption().cloned(),

@@ -108,6 +108,15 @@ pub struct HistoryInterpretations {
 }
 
 impl HistoryInterpretations {
+    /// Returns whether some operation has a function that no built-in model knows.
+    pub(crate) fn has_unknown_functions(&self) -> bool {
+        let history = &self.main.history;
+        let unknown =
+            Vec::from_iter(history.functions.iter().filter(|it| !crate::is_known_function(it)));
+        !unknown.is_empty()
+            && history.operations.iter().any(|it| unknown.contains(&history.function(it)))
+    }
+
     /// Returns all readings, the likeliest first.
     pub fn readings(&self) -> impl Iterator<Item = &Interpretation> + Clone {
         std::iter::once(&self.main).chain(&self.others)

@@ -7,7 +7,8 @@ use squall_history::event::EventType;
 use super::clock::RawTimestamp;
 use super::mapping::FieldMapping;
 use super::name_words::role_by_words;
-use super::proposal::field_values;
+use super::proposal::has_verb;
+use super::record::field_values;
 use super::record::{RawRecord, unquote};
 use super::result_words::looks_like_absence;
 use super::roles::{FieldRole, normalize_name};
@@ -18,8 +19,8 @@ use super::synonyms::{EventPhase, FunctionMeaning};
 const GENERIC_NAMES: [&str; 5] = ["action", "kind", "state", "name", "what"];
 
 /// Substrings of field names that denote the duration of an operation.
-pub(crate) const DURATION_NAMES: [&str; 5] =
-    ["latency", "duration", "elapsed", "took", "timetotal"];
+pub(crate) const DURATION_NAMES: [&str; 6] =
+    ["latency", "duration", "elapsed", "took", "timetotal", "responsetime"];
 
 /// The kind of values that a field holds.
 #[derive(PartialEq)]
@@ -77,7 +78,8 @@ pub(super) fn infer_role(
     let role = match role_by_name_and_values(name, sample, mapping)? {
         FieldRole::Result if is_flag_of_reads(name, sample, mapping) => FieldRole::Outcome,
         // `call` is the start of an operation in some files, and its function in others.
-        FieldRole::Begin if holds_only_functions(name, sample) => return None,
+        FieldRole::Begin if holds_no_times(name, sample) => return None,
+        FieldRole::End if is_response_duration(name, sample) => return None,
         role => role,
     };
     let is_only_flag = mapping.is_condition_flag(name)
@@ -86,9 +88,32 @@ pub(super) fn infer_role(
     (!is_only_flag && !mapping.has_role(role)).then_some(role)
 }
 
-fn holds_only_functions(name: &str, sample: &[RawRecord]) -> bool {
-    let is_function = |json| !matches!(FunctionMeaning::from_name(json), FunctionMeaning::Unknown);
-    sample.iter().all(|record| record.get(name).is_some_and(is_function))
+/// A `responseTime` is the time of the response, or how long that took.
+fn is_response_duration(name: &str, sample: &[RawRecord]) -> bool {
+    if normalize_name(name) != "responsetime" {
+        return false;
+    }
+    let number = |json: &str| match RawTimestamp::parse(json)? {
+        RawTimestamp::Number(time) => Some(time),
+        RawTimestamp::Date(_) => Some(i128::MAX),
+        RawTimestamp::Never => None,
+    };
+    let is_before_own_time = |record: &&RawRecord| {
+        let is_time = |field: &&(String, String)| {
+            matches!(FieldRole::from_field_name(&field.0), Some(FieldRole::Time | FieldRole::Begin))
+        };
+        let time = record.fields.iter().find(is_time).and_then(|it| number(&it.1));
+        record.get(name).and_then(number).zip(time).is_some_and(|(end, time)| end < time / 2)
+    };
+    2 * sample.iter().filter(is_before_own_time).count() > sample.len()
+}
+
+fn holds_no_times(name: &str, sample: &[RawRecord]) -> bool {
+    let is_word = |json: &str| {
+        unquote(json).starts_with(char::is_alphabetic) && RawTimestamp::parse(json).is_none()
+    };
+    normalize_name(name) == "call" && field_values(name, sample).iter().all(|it| is_word(it))
+        || sample.iter().all(|record| record.get(name).is_some_and(has_verb))
 }
 
 /// Returns whether the values that reads returned can only be in this field.
@@ -326,14 +351,21 @@ fn is_outcome_field(field_name: &str, sample: &[RawRecord]) -> bool {
         record.get(field_name).is_some_and(|it| {
             it.starts_with('"')
                 && EventPhase::from_synonym(it) == Some(EventPhase::Completed(EventType::Ok))
-        }) && is_read(record)
+        }) && (is_read(record) || calls_any(record, &["dequeue"], &FieldMapping::default()))
     };
-    let mut with_field = sample.iter().filter(|record| record.get(field_name).is_some());
+    // Then it could be a value.
+    let is_written = |record: &RawRecord| {
+        let word = record.get(field_name);
+        let mut fields = sample.iter().flat_map(|it| &it.fields);
+        fields.any(|(other, json)| other != field_name && Some(json.as_str()) == word)
+    };
+    let with_field = sample.iter().filter(|record| record.get(field_name).is_some());
+    let successful_read = with_field.clone().find(|it| is_successful_read(it));
     matches!(
         FieldContent::classify(field_name, sample),
         FieldContent::EventTypes { has_invocations: false }
     ) && (with_field.clone().all(has_value)
-        || with_field.any(is_successful_read) && sample.iter().any(has_value))
+        || successful_read.is_some_and(|it| sample.iter().any(has_value) || !is_written(it)))
 }
 
 /// Returns whether the field has only words that are no values, such as `Pass`, while reads have their
@@ -422,38 +454,11 @@ pub(super) fn candidate_fields_conflict(
     }
 }
 
-/// Guesses whether a field with an unrecognised name could serve as `role`. For example, a field
-/// that contains dates could be the timestamp.
-pub(super) fn could_field_have_role(name: &str, role: FieldRole, sample: &[RawRecord]) -> bool {
+/// Returns whether an unrecognised name suggests a timestamp.
+pub(super) fn is_named_like_time(name: &str) -> bool {
     let plain = normalize_name(name.rsplit('.').next().unwrap_or(name));
     let has = |pieces: &[&str]| pieces.iter().any(|piece| plain.contains(piece));
-    match role {
-        FieldRole::Time => {
-            let values: Vec<&str> = sample.iter().filter_map(|record| record.get(name)).collect();
-            let is_date =
-                |value: &&str| matches!(RawTimestamp::parse(value), Some(RawTimestamp::Date(_)));
-            let is_time = |value: &&str| {
-                matches!(
-                    RawTimestamp::parse(value),
-                    Some(RawTimestamp::Date(_) | RawTimestamp::Number(_))
-                )
-            };
-            let is_named = has(&["time", "stamp", "clock", "date", "nanos", "millis", "micros"])
-                || ["_ns", "_us", "_ms", "_at"].iter().any(|end| name.ends_with(end));
-            let is_span = has(&DURATION_NAMES) || has(&["timeout"]);
-            !values.is_empty()
-                && !is_span
-                && (values.iter().all(is_date) || (is_named && values.iter().all(is_time)))
-        }
-        FieldRole::Process => {
-            has(&["client", "worker", "thread", "proc", "session", "user", "conn", "actor"])
-        }
-        FieldRole::F => {
-            has(&["op", "func", "action", "method", "command", "verb", "request", "call"])
-        }
-        FieldRole::Type => {
-            has(&["type", "event", "phase", "stage", "state", "status", "step", "kind"])
-        }
-        _ => has(&["val", "result", "output", "payload", "written", "seen", "returned"]),
-    }
+    let is_named = has(&["time", "stamp", "clock", "date", "nanos", "millis", "micros"])
+        || ["_ns", "_us", "_ms", "_at"].iter().any(|end| name.ends_with(end));
+    is_named && !has(&DURATION_NAMES) && !has(&["timeout"])
 }

@@ -9,10 +9,10 @@ use squall_history::{History, TruncatedLine};
 use super::clock::PackedTimestamp;
 use super::clock::RawTimestamp::{Date, Never, Number};
 use super::events::{EventCollector, NO_NAME, RecordEvent};
-use super::proposal::requires_argument;
 use super::question::quote_name;
 use super::record::{RawRecord, unquote};
 use super::roles::FieldRole;
+use super::synonyms::requires_argument;
 use super::synonyms::{EventPhase, FunctionMeaning, RESULT_FUNCTIONS};
 use super::{RecordSample, RecordSyntax};
 

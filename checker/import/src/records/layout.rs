@@ -3,23 +3,21 @@
 //! If two fields claim the same role and agree, one is used. If they disagree, the user is asked.
 //! So no time, process or value is ever dropped on a guess.
 
+mod essential_roles;
 mod missing_roles;
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use squall_history::sorting::LightSort as _;
 use squall_history::vocabulary::FieldMeaning;
 
 use super::clock::{RawTimestamp, TimeNotation, epoch_unit_ns, suffix_unit_ns};
-use super::content::{
-    DURATION_NAMES, candidate_fields_conflict, could_field_have_role, infer_role,
-    name_suggests_role,
-};
+use super::content::{DURATION_NAMES, candidate_fields_conflict, infer_role, name_suggests_role};
 use super::mapping::FieldMapping;
-use super::proposal::{MappingProposal, field_values, requires_argument};
 use super::question::{FieldMappingAmbiguity, quote_name};
-use super::record::{RawRecord, plain_text, unquote};
+use super::record::field_values;
+use super::record::{RawRecord, plain_text};
 use super::roles::{FieldRole, normalize_name};
 use super::synonyms::{EventPhase, FunctionMeaning};
 use crate::format_name_list;
@@ -91,16 +89,7 @@ impl FieldLayout {
         let mut layout = FieldLayout::from_names(sample, mapping);
         layout.require_mapped_fields(mapping, |role| !role.is_optional())?;
         layout.resolve_duplicate_roles(sample, mapping)?;
-        let types = field_values(layout.field_name_for(FieldRole::Type), sample);
-        let phase = |word: &String| mapping.event_phase_of(word).or(EventPhase::from_synonym(word));
-        layout.is_one_line_per_operation =
-            !types.iter().any(|it| phase(it) == Some(EventPhase::Invoked));
-        layout.has_constant_type = types.iter().all(|word| *word == types[0]);
-        layout.has_expectation_in_every_row = sample
-            .iter()
-            .all(|it| layout.get(it, FieldRole::Expected).is_some_and(|json| json != "null"));
-        layout.drop_unusable_id_field(sample, mapping);
-        layout.drop_unused_time_fields(mapping);
+        layout.examine_rows(sample, mapping);
         layout.require_essential_roles(sample, mapping)?;
         let plain_unit_ns = layout.infer_plain_unit_ns(sample, mapping);
         let mut starts = sample.iter().filter_map(|it| layout.get(it, FieldRole::Begin));
@@ -114,6 +103,20 @@ impl FieldLayout {
         let times = sample.iter().flat_map(|record| roles.map(|role| layout.get(record, role)));
         layout.time_notation = TimeNotation::infer(&Vec::from_iter(times.flatten()));
         Ok(layout)
+    }
+
+    /// Finds out whether an operation has one row or two, and drops the roles that are then useless.
+    pub(super) fn examine_rows(&mut self, sample: &[RawRecord], mapping: &FieldMapping) {
+        let types = field_values(self.field_name_for(FieldRole::Type), sample);
+        let phase = |word: &String| mapping.event_phase_of(word).or(EventPhase::from_synonym(word));
+        self.is_one_line_per_operation =
+            !types.iter().any(|it| phase(it) == Some(EventPhase::Invoked));
+        self.has_constant_type = types.iter().all(|word| *word == types[0]);
+        self.has_expectation_in_every_row = sample
+            .iter()
+            .all(|it| self.get(it, FieldRole::Expected).is_some_and(|json| json != "null"));
+        self.drop_unusable_id_field(sample, mapping);
+        self.drop_unused_time_fields(mapping);
     }
 
     /// Gives each field the role that `mapping` or its own name and values imply.
@@ -520,140 +523,6 @@ impl FieldLayout {
             self.ignore_role(FieldRole::Id);
         }
     }
-
-    /// Checks that the fields needed to read an operation, such as its function, have been
-    /// identified. If one is missing or may be among the unrecognised fields, returns a question
-    /// for the user that suggests a complete `--fields` option.
-    fn require_essential_roles(
-        &self,
-        sample: &[RawRecord],
-        mapping: &FieldMapping,
-    ) -> Result<(), FieldMappingAmbiguity> {
-        let is_txn = |record: &RawRecord| {
-            self.get(record, FieldRole::Value).is_some_and(|value| value.starts_with("[["))
-        };
-        let unrecognized = self.unmapped_fields(mapping);
-        let lacks_function = !self.has_role(FieldRole::F) && !sample.iter().any(is_txn);
-        let outcomes = field_values(self.field_name_for(FieldRole::Outcome), sample);
-        let outcomes_are_known = outcomes.iter().all(|word| {
-            mapping.event_phase_of(word).or_else(|| EventPhase::from_synonym(word)).is_some()
-        });
-        let type_is_known = || {
-            let first =
-                sample.first().and_then(|record| self.get(record, FieldRole::Type)).map(unquote);
-            first.is_none_or(|word| {
-                mapping.event_phase_of(&word).or_else(|| EventPhase::from_synonym(&word)).is_some()
-            })
-        };
-        if unrecognized.is_empty() && !lacks_function && type_is_known() && outcomes_are_known {
-            return Ok(());
-        }
-        let proposal = MappingProposal::from_sample(self, unrecognized, sample, mapping);
-        // An increasing number could be anything, so a time or function guess also needs a fitting
-        // name.
-        let matters = |(role, name): &(FieldRole, String)| {
-            !is_left_to_custom_model(*role, mapping)
-                && (!matches!(role, FieldRole::Time | FieldRole::F)
-                    || could_field_have_role(name, *role, sample))
-        };
-        let values = [FieldRole::Value, FieldRole::Argument, FieldRole::Result];
-        let has = |role: FieldRole| self.has_role(role) || proposal.field(role).is_some();
-        let has_value = values.into_iter().any(has);
-        let needs_value = |record: &RawRecord| {
-            requires_argument(&self.get(record, FieldRole::F).map(unquote).unwrap_or_default())
-        };
-        let lacks_value = !has_value
-            && !mapping.keeps_operations_verbatim()
-            && !self.has_role(FieldRole::New)
-            && sample.iter().any(needs_value);
-        if !lacks_function
-            && !lacks_value
-            && proposal.event_types.is_empty()
-            && proposal.unknown_statuses.is_empty()
-            && !proposal.fields.iter().any(matters)
-        {
-            return Ok(());
-        }
-        let mut items = proposal.to_fields_option_args();
-        let looks = proposal
-            .fields
-            .iter()
-            .map(|(role, name)| format!("{} looks like {}", quote_name(name), role.description()));
-        let begins = proposal.event_types.iter().map(|(ours, word)| {
-            let what = match *ours {
-                "invoke" => "an invocation",
-                "info" => "an unknown outcome",
-                _ => "a successful completion",
-            };
-            format!("{} looks like {what}", quote_name(word))
-        });
-        let mut what = looks.chain(begins).collect::<Vec<_>>().join(", ");
-        if lacks_function && proposal.field(FieldRole::F).is_none() {
-            items.push("f=…".to_owned());
-            let also = if what.is_empty() { "" } else { "; " };
-            what += &format!(
-                "{also}none of the fields {} gives the operation's function (such as read or \
-                 write)",
-                format_field_names(sample)
-            );
-        }
-        let lists_steps = |(name, value): &(String, String)| {
-            value.starts_with('[') || normalize_name(name).starts_with("write")
-        };
-        if lacks_function && sample.iter().flat_map(|it| &it.fields).any(lists_steps) {
-            what += r#"; record a transaction as its steps in order, as in `"value":[["r","x",1],["w","y",2]]`"#;
-            if sample.iter().any(has_read_and_write_sets) {
-                return Err(FieldMappingAmbiguity { problem: what, answers: Vec::new() });
-            }
-        }
-        if lacks_value {
-            items.push("value=…".to_owned());
-            let also = if what.is_empty() { "" } else { "; " };
-            what += &format!(
-                "{also}none of the fields {} gives the written value",
-                format_field_names(sample)
-            );
-        }
-        if !proposal.unknown_statuses.is_empty() {
-            let field = self.field_name_for(FieldRole::Outcome);
-            let question = FieldMappingAmbiguity::for_statuses(
-                field,
-                &proposal.unknown_statuses,
-                &items,
-                mapping,
-            );
-            let also = if what.is_empty() { "" } else { "; " };
-            return Err(FieldMappingAmbiguity {
-                problem: format!("{what}{also}{}", question.problem),
-                ..question
-            });
-        }
-        let mut answers = vec![(String::new(), items)];
-        // Only times and processes are optional; a file with writes cannot be read without values.
-        let may_be_ignored = |(role, _): &(FieldRole, String)| {
-            matches!(role, FieldRole::Time | FieldRole::Begin | FieldRole::End | FieldRole::Process)
-                || *role == FieldRole::Result && !sample.iter().any(needs_value)
-        };
-        let is_optional = !proposal.fields.is_empty() && proposal.fields.iter().all(may_be_ignored);
-        if !lacks_function && has_value && is_optional {
-            let ignored = proposal.fields.iter().map(|(_, name)| format!("ignore={name}"));
-            let purpose = match proposal.fields.len() {
-                1 => "a field that should be ignored",
-                _ => "fields that should be ignored",
-            };
-            answers.push((purpose.to_owned(), ignored.collect()));
-        }
-        Err(FieldMappingAmbiguity { problem: what, answers })
-    }
-}
-
-/// No option helps with sets that are not maps from keys to values.
-fn has_read_and_write_sets(record: &RawRecord) -> bool {
-    ["read", "write"].into_iter().all(|function| {
-        record.fields.iter().any(|(name, value)| {
-            normalize_name(name).starts_with(function) && value.starts_with(['{', '['])
-        })
-    })
 }
 
 /// Returns whether the user supplies the model and `role` is an operation's value, such as its
@@ -680,11 +549,4 @@ pub(super) fn field_names(sample: &[RawRecord], counts: fn(&str) -> bool) -> Vec
         }
     }
     names
-}
-
-/// Formats up to 12 field names of the sample for a message.
-fn format_field_names(sample: &[RawRecord]) -> String {
-    let names: BTreeSet<String> =
-        sample.iter().flat_map(|record| &record.fields).map(|(name, _)| quote_name(name)).collect();
-    names.into_iter().take(12).collect::<Vec<_>>().join(", ")
 }

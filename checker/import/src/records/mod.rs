@@ -13,7 +13,8 @@
 //! clock, dates     timestamps from numbers, strings and dates
 //! durations        the rounding error of a time and a duration
 //! lines            parallel parsing of JSON lines
-//! proposal         guesses for unknown names, suggested in error messages
+//! commands         whole commands such as `SET x 1`, and the columns of a transfer
+//! proposal         the likeliest `--fields` for the names that a file needs to be read
 //! events           records become events, with `event_times` and `outcomes`
 //! last_row         whether a row without a line break is whole
 //! join, operations events become operations
@@ -28,6 +29,7 @@ mod calls;
 mod cells;
 mod clock;
 mod columns;
+mod commands;
 mod content;
 mod dates;
 mod durations;
@@ -85,8 +87,8 @@ pub(super) use self::key_spellings::has_quoted_and_bare_keys;
 pub(super) use self::last_row::find_function_in_text;
 use self::layout::FieldLayout;
 pub use self::mapping::FieldMapping;
-pub use self::name_words::guess_function;
-pub(super) use self::question::complete_answers;
+pub(super) use self::proposal::MappingProposal;
+pub use self::proposal::guess_function;
 use self::record::RawRecord;
 pub(super) use self::record::unquote;
 pub(crate) use self::result_words::{WordDoubt, says_no_effect};
@@ -295,20 +297,11 @@ impl RecordSample {
             .collect()
     }
 
-    /// Returns alternative `--fields` items that name an inner field of each unrecognised object,
-    /// which makes its other fields visible too.
-    pub(super) fn ways_to_open_wrappers(&self, mapping: &FieldMapping) -> Vec<Vec<String>> {
-        let names = self.unrecognized_names(mapping);
-        let wrappers = names.iter().filter_map(|name| proposal::opening_items(name, &self.records));
-        let mut ways: Vec<Vec<String>> = vec![Vec::new()];
-        for items in wrappers.take(3) {
-            let extend = |way: Vec<String>| {
-                items.iter().map(move |it| [way.clone(), vec![it.clone()]].concat())
-            };
-            ways = ways.into_iter().flat_map(extend).collect();
-        }
-        ways.retain(|way| !way.is_empty());
-        ways
+    /// Proposes meanings for the names that neither Squall nor `mapping` knows.
+    pub(super) fn propose_mapping(&self, mapping: &FieldMapping) -> MappingProposal {
+        let mut layout = FieldLayout::from_names(&self.records, mapping);
+        layout.examine_rows(&self.records, mapping);
+        MappingProposal::from_sample(&layout, &self.records, mapping)
     }
 
     /// Makes a 0 in transactions as text an ordinary value, instead of the initial one.

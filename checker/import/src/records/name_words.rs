@@ -3,7 +3,6 @@
 use super::roles::FieldRole::{
     self, Argument, Begin, End, Error, Expected, Key, New, Outcome, Process, Result, Value,
 };
-use super::synonyms::FunctionMeaning;
 
 /// A name has a role if one of its words is a head, and all others are qualifiers.
 struct RoleWords {
@@ -66,7 +65,7 @@ const ROLE_WORDS: &[RoleWords] = &[
     words(Key, "enqueue", "queue", NAME_QUALIFIERS),
     words(Key, "add", "set", "name key"),
     words(Value, "enqueue add", "item element elem member job", "id"),
-    words(Value, "transfer", "balances", "account"),
+    words(Result, "transfer", "balances", "account"),
     words(Value, REGISTERS, "v", ""),
     words(Argument, REGISTERS, "written write", VALUE_QUALIFIERS),
     words(Result, REGISTERS, "read", VALUE_QUALIFIERS),
@@ -86,20 +85,7 @@ const ROLE_WORDS: &[RoleWords] = &[
     ),
 ];
 
-/// The commands of SQL and Redis that Squall proposes for its functions, but never assumes.
-const COMMANDS: [(&str, &str); 9] = [
-    ("inc", "incrby"),
-    ("dec", "decrby"),
-    ("read", "select find lookup query smembers hget"),
-    ("write", "update save replace hset"),
-    ("add", "sadd"),
-    ("remove", "srem"),
-    ("contains", "sismember"),
-    ("enqueue", "lpush rpush"),
-    ("dequeue", "lpop rpop blpop brpop"),
-];
-
-fn is_listed(list: &str, word: &str) -> bool {
+pub(super) fn is_listed(list: &str, word: &str) -> bool {
     list.split_whitespace().any(|it| it == word)
 }
 
@@ -139,18 +125,6 @@ pub(super) fn role_by_words(name: &str, functions: &[&str]) -> Option<FieldRole>
     ROLE_WORDS.iter().find(fits).map(|entry| entry.role)
 }
 
-/// Returns the function that an unknown name probably stands for. One that names two functions, such
-/// as `getAndSet`, is neither of them.
-pub fn guess_function(name: &str) -> Option<&'static str> {
-    let known = |word: &str| match FunctionMeaning::from_name(word) {
-        FunctionMeaning::Known(function) => Some(function),
-        _ => COMMANDS.iter().find(|it| is_listed(it.1, word)).map(|it| it.0),
-    };
-    let mut words = split_words(name.rsplit(['/', '.', ':']).next()?);
-    words.retain(|word| !is_listed("async sync op request value key item row all balances", word));
-    known(&words.concat())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -168,13 +142,5 @@ mod tests {
             assert_eq!(role_by_words(name, &["read", "write"]), role, "{name}");
         }
         assert_eq!(role_by_words("owner", &["acquire"]), Some(FieldRole::Process));
-    }
-
-    #[test]
-    fn a_function_with_a_condition_is_not_guessed() {
-        let names =
-            ["GetAsync", "kv/put", "SADD", "CompareAndSetAsync", "getAndSet", "putIfAbsent"];
-        let functions = [Some("get"), Some("put"), Some("add"), Some("cas"), None, None];
-        assert_eq!(names.map(guess_function), functions);
     }
 }

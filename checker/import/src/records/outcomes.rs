@@ -98,12 +98,12 @@ impl EventCollector<'_> {
         }
         mapped.or_else(|| EventPhase::from_synonym(&word)).ok_or_else(|| {
             let field = self.layout.field_name_for(role);
-            let words = std::slice::from_ref(&word);
-            let mut question = FieldMappingAmbiguity::for_statuses(field, words, &[], self.mapping);
+            let mut question = FieldMappingAmbiguity::for_status(field, &word, self.mapping);
             if role == FieldRole::Type {
                 question
                     .answers
                     .insert(0, ("an invocation".into(), vec![format!("invoke={word}")]));
+                question.answers.push(("a success".into(), vec![format!("ok={word}")]));
                 let ignored =
                     ("a field that should be ignored".into(), vec![format!("ignore={field}")]);
                 question.answers.extend(self.layout.has_constant_type.then_some(ignored));

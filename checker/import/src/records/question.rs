@@ -4,9 +4,8 @@ use squall_history::error::{HistoryReadError, ReadAnswer, ReadErrorKind, ReadQue
 use squall_history::escape::printable;
 
 use super::mapping::FieldMapping;
-use super::roles::normalize_name;
+use super::proposal::likeliest_meaning;
 use super::source::error_at_line;
-use crate::format_name_list;
 
 /// Maximum length of a name from the file when it is quoted in a message.
 const SHOWN_CHARS_MAX: usize = 40;
@@ -23,51 +22,22 @@ pub(super) struct FieldMappingAmbiguity {
 /// A message offers only as many answers as fit into this length.
 const ANSWERS_BYTES_MAX: usize = 3_000;
 
-/// The meanings of a status, each after its name in `--fields`.
-const STATUS_MEANINGS: [(&str, &str); 5] = [
-    ("ok", "success"),
-    ("fail", "a definite failure, which weakens the check if the operation took effect"),
-    ("info", "an unknown outcome, which weakens the check because the operation may be skipped"),
-    ("absent", "a key that was not found"),
-    ("mismatch", "a condition that did not hold"),
-];
-
-/// Statuses that some recorders use otherwise, so they are only proposed, with their usual meaning.
-const USUAL_MEANINGS: [(&str, &[&str]); 2] = [
-    ("absent", &["empty", "miss", "missing", "nil", "none"]),
-    ("mismatch", &["conflict", "casfailed"]),
-];
-
-fn usual_meaning(word: &str) -> Option<&'static str> {
-    let word = normalize_name(word);
-    USUAL_MEANINGS.iter().find(|(_, words)| words.contains(&word.as_str())).map(|it| it.0)
-}
+/// What a user must know to correct the proposed meaning of a status.
+pub(super) const STATUS_ADVICE: &str =
+    "a status can be `ok`, `fail`, `info`, `absent` or `mismatch`";
 
 impl FieldMappingAmbiguity {
-    /// Asks what the values `words` of a status field mean. Each answer also has `other_items`.
-    pub(super) fn for_statuses(
+    /// Asks what `word` in a status field means, and proposes its likeliest meaning.
+    pub(super) fn for_status(
         field: &str,
-        words: &[String],
-        other_items: &[String],
+        word: &str,
         mapping: &FieldMapping,
     ) -> FieldMappingAmbiguity {
-        // A model of the user's own interprets missing keys and conditions itself.
-        let n_meanings =
-            if mapping.keeps_operations_verbatim() { 3 } else { STATUS_MEANINGS.len() };
-        let mut meanings = STATUS_MEANINGS[..n_meanings].to_vec();
-        let is_usual =
-            |meaning: &str| words.iter().all(|word| usual_meaning(word) == Some(meaning));
-        if meanings.iter().any(|it| is_usual(it.0)) {
-            meanings.retain(|it| is_usual(it.0));
-        }
-        let answers = meanings.iter().map(|(meaning, purpose)| {
-            let items = words.iter().map(|word| format!("{meaning}={word}"));
-            ((*purpose).to_owned(), other_items.iter().cloned().chain(items).collect())
-        });
-        let each = if words.len() > 1 { " (each can have its own)" } else { "" };
-        let (words, field) = (format_name_list(words), quote_name(field));
-        let problem = format!("the meaning of {words} in {field} is unknown{each}");
-        FieldMappingAmbiguity { problem, answers: answers.collect() }
+        let meaning = likeliest_meaning(word, mapping.keeps_operations_verbatim());
+        let items = vec![format!("{}={word}", meaning.keyword)];
+        let (word, field) = (quote_name(word), quote_name(field));
+        let problem = format!("the meaning of {word} in {field} is unknown ({STATUS_ADVICE})");
+        FieldMappingAmbiguity { problem, answers: vec![(meaning.description.to_owned(), items)] }
     }
 
     /// Converts the question to an error that suggests a `--fields` option for each answer. Each
@@ -83,7 +53,7 @@ impl FieldMappingAmbiguity {
             }
             answers.push(ReadAnswer { purpose, items, option });
         }
-        let question = ReadQuestion { problem: self.problem, answers };
+        let question = ReadQuestion { problem: self.problem, answers, is_proposal: false };
         match line {
             Some(line) => error_at_line(line, ReadErrorKind::Operation(question.to_string())),
             None => error_at_line(1, ReadErrorKind::Question(question)),
@@ -105,18 +75,6 @@ pub(super) fn format_fields_option(items: &[String]) -> String {
 /// Formats a name from the file for a message: escaped, truncated and in backticks.
 pub(super) fn quote_name(name: &str) -> String {
     format!("`{}`", printable(name, SHOWN_CHARS_MAX))
-}
-
-/// Replaces the items of each answer with what `complete` makes of them.
-pub(crate) fn complete_answers(
-    question: &mut ReadQuestion,
-    mapping: &FieldMapping,
-    complete: impl Fn(Vec<String>) -> Vec<String>,
-) {
-    for answer in question.answers.iter_mut().filter(|it| !it.option.contains('…')) {
-        answer.items = complete(std::mem::take(&mut answer.items));
-        answer.option = mapping.to_fields_option(answer.items.clone());
-    }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use squall_history::extra_fields::object_fields;
 
 use super::access_sets::with_steps;
 use super::cells::printed_result_to_json;
+use super::commands::{with_joined_transfer, with_split_command};
 use super::mapping::FieldMapping;
 use super::roles::{FieldRole, normalize_name, value_role_in_wrapper};
 use super::step_objects::with_listed_steps;
@@ -209,7 +210,9 @@ impl RawRecord {
         let rewritten = self
             .with_named_arguments(mapping)
             .or_else(|| with_steps(self, mapping))
-            .or_else(|| with_listed_steps(self, mapping));
+            .or_else(|| with_listed_steps(self, mapping))
+            .or_else(|| with_split_command(self, mapping))
+            .or_else(|| with_joined_transfer(self, mapping));
         let mut record = rewritten.map_or(Cow::Borrowed(self), Cow::Owned);
         if !mapping.keeps_operations_verbatim() {
             for (index, json) in record.printed_results(mapping) {
@@ -283,6 +286,12 @@ impl RawRecord {
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.fields.iter().find(|(field, _)| field == name).map(|(_, value)| value.as_str())
     }
+}
+
+/// Returns the texts of a field, without nulls and empty strings.
+pub(super) fn field_values(name: &str, sample: &[RawRecord]) -> Vec<String> {
+    let values = sample.iter().filter_map(|record| record.get(name));
+    values.filter(|json| !matches!(*json, "null" | "\"\"")).map(unquote).collect()
 }
 
 /// Converts JSON text to plain text: a string loses its quotes, and a keyword its colon.

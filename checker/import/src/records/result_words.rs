@@ -28,7 +28,7 @@ use crate::normalize::{is_set_history, needs_normalization};
 use crate::text::{FileOrigin, ImportAmbiguities};
 
 /// Parts of the words for an update that had no effect.
-pub(super) const FAILURE_FLAGS: [&str; 16] = [
+pub(super) const FAILURE_FLAGS: [&str; 19] = [
     "abort",
     "rolledback",
     "rollback",
@@ -37,6 +37,9 @@ pub(super) const FAILURE_FLAGS: [&str; 16] = [
     "conflict",
     "denied",
     "dryrun",
+    "validateonly",
+    "preview",
+    "simulat",
     "dedup",
     "duplicate",
     "skipped",
@@ -51,6 +54,14 @@ pub(super) const FAILURE_FLAGS: [&str; 16] = [
 pub(crate) fn says_no_effect(json: &str) -> bool {
     let words = normalize_name(&unquote(json));
     FAILURE_FLAGS.iter().any(|flag| words.starts_with(flag))
+}
+
+/// Returns whether a status says that the store did not carry out a request.
+pub(super) fn says_refusal(word: &str) -> bool {
+    const REASONS: [&str; 6] =
+        ["throttl", "declin", "insufficient", "notcommitted", "forbidden", "unauthor"];
+    let plain = normalize_name(word);
+    FAILURE_FLAGS.iter().chain(&REASONS).any(|it| plain.contains(it))
 }
 
 /// Another meaning that some words of a file could have.

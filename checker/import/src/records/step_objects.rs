@@ -18,7 +18,11 @@ const LIST_NAMES: [&str; 3] = ["ops", "operations", "steps"];
 fn parse_step(object: &RawValue) -> Option<String> {
     let (mut function, mut key, mut value) = (None, None, None);
     for (name, json) in object_fields(object.get().as_bytes()).ok()? {
-        let slot = match FieldRole::from_field_name(name.as_str())? {
+        let role = match name.as_str() {
+            "action" | "kind" => FieldRole::F,
+            other => FieldRole::from_field_name(other)?,
+        };
+        let slot = match role {
             FieldRole::F | FieldRole::Type => &mut function,
             FieldRole::Key => &mut key,
             FieldRole::Value | FieldRole::Result => &mut value,

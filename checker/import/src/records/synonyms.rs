@@ -322,6 +322,12 @@ impl FunctionMeaning {
     }
 }
 
+/// Returns whether `function` needs an argument to be checked, as `write` and `cas` do.
+pub(super) fn requires_argument(function: &str) -> bool {
+    let meaning = FunctionMeaning::from_name(function);
+    matches!(meaning, FunctionMeaning::Known("write" | "put" | "cas" | "append" | "enqueue"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,6 +3,7 @@
 
 use super::cells::{RowJoiner, for_each_cell, push_cell, push_string, split_cells};
 use super::logfmt::is_log_message;
+use super::proposal::has_verb;
 use super::record::RawRecord;
 use super::roles::FieldRole;
 use super::synonyms::FunctionMeaning;
@@ -290,7 +291,7 @@ fn has_statement_column(rows: &[NumberedCells]) -> bool {
     let n_columns = rows.iter().map(|(_, cells)| cells.len()).max().unwrap_or(0);
     (0..n_columns).any(|column| {
         let cells = rows.iter().filter_map(|(_, cells)| cells.get(column));
-        let mut functions = cells.filter(|it| is_function_name(it));
+        let mut functions = cells.filter(|it| !it.contains(' ') && has_verb(it));
         functions.next().is_some_and(|first| functions.any(|it| it != first))
     })
 }

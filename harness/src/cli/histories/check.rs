@@ -7,6 +7,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use squall_checker::check::Remedy;
 use squall_checker::check::{CheckOptions, ModelChoiceSource, NodeTraceAvailability, Rule};
 use squall_checker::files::{
     check_transaction_file, check_with_external_model, uses_isolation_checker,
@@ -20,6 +21,7 @@ use squall_checker::verdict::Verdict;
 use super::interrupt::InterruptHandler;
 use crate::cli::{page, proof};
 use crate::host::memory;
+use crate::jobs::checking::history_file::proposal::TrialCheck;
 use crate::jobs::checking::history_file::{self, HistoryArgs, HistoryFileContents};
 use crate::jobs::checking::model_program::{self, ModelProgram};
 use crate::jobs::checking::{
@@ -201,7 +203,16 @@ pub(in crate::cli) fn check_and_print_verdict(
     command_run: ReportingSubcommand,
 ) -> Result<u8> {
     let command = check_args.model_program.as_deref();
-    let contents = read_input(input, history_args, check_args, outputs)?;
+    let path = input.history_path();
+    let is_verbatim = command.is_some();
+    let reading = HistoryArgs { model: check_args.model, is_verbatim, ..history_args.clone() };
+    let contents = read_input(input, &reading, check_args, outputs).map_err(|error| {
+        let deadline = check_args.start_timer();
+        let stop = || deadline.has_passed();
+        let options = &check_args.to_check_options(&stop);
+        let trial = TrialCheck { path: &path, args: &reading, options, level: check_args.level() };
+        trial.refusal_with_command(display_path, &outputs.check_options).unwrap_or(error)
+    })?;
     // A run handles signals itself.
     let interrupt =
         (command_run != ReportingSubcommand::Run).then(InterruptHandler::install).transpose()?;
@@ -236,6 +247,12 @@ pub(in crate::cli) fn check_and_print_verdict(
         None => run_checker(),
     };
     program.map(ModelProgram::finish).transpose()?;
+    if let Some(Remedy::MapFields(fields, assumption @ None)) =
+        report.judgement.findings.first_mut().and_then(|it| it.remedy.as_mut())
+    {
+        let trial = TrialCheck { path: &path, args: &reading, options: &check_args, level };
+        *assumption = trial.find_assumption(fields);
+    }
     report.objects.check_options = outputs.check_options.clone();
     let history = &history;
     add_budget_note(&mut report, &deadline);
@@ -309,14 +326,11 @@ fn read_input(
     check_args: &CheckerArgs,
     outputs: &CheckOutputArgs,
 ) -> Result<HistoryFileContents> {
-    let is_verbatim = check_args.model_program.is_some();
     // Only an HTML report, a proof and a model program need the operations' full contents.
     let is_outlined = input.run_dir().is_none()
         && outputs.report.is_none()
         && outputs.proof.is_none()
-        && !is_verbatim;
-    let history_args =
-        &HistoryArgs { model: check_args.model, is_verbatim, ..history_args.clone() };
+        && !history_args.is_verbatim;
     let contents =
         history_file::read_history_or_transactions(&input.history_path(), history_args, |file| {
             is_outlined && uses_isolation_checker(file, check_args.checked_model())

@@ -1,5 +1,6 @@
 //! Reads a history file in any supported format, with the options that say how to interpret it.
 
+pub(crate) mod proposal;
 mod source;
 
 use std::cell::Cell;
@@ -11,11 +12,11 @@ use std::sync::Arc;
 use anyhow::Result;
 use squall_checker::files::TransactionFile;
 use squall_checker::formats::{
-    self, ChunkOptions, EdnValue, EventOrder, FieldMapping, HistoryFormat, HistoryInterpretations,
-    IndependentKeyMode, ReadOptions, ValueEquality,
+    self, ChunkOptions, EdnValue, EventOrder, FieldMapping, HistoryFileInterpretations,
+    HistoryFormat, HistoryInterpretations, IndependentKeyMode, ReadOptions, ValueEquality,
 };
 use squall_checker::history::History;
-use squall_checker::history::error::ReadErrorKind;
+use squall_checker::history::error::{HistoryReadError, ReadErrorKind};
 use squall_checker::model::ModelChoice;
 
 use self::source::{BoxedReader, RewindableReader};
@@ -359,11 +360,11 @@ pub(crate) fn read_history_interpretations(
     parse_history_interpretations(source.map_err(|error| read_error(path, &error))?, path, args)
 }
 
-fn parse_history_interpretations(
+fn import_file(
     source: BoxedReader,
     path: &Path,
     args: &HistoryArgs,
-) -> Result<HistoryInterpretations> {
+) -> Result<HistoryFileInterpretations, HistoryReadError> {
     let options = ReadOptions {
         format: HistoryFormat::ALL
             .into_iter()
@@ -391,8 +392,15 @@ fn parse_history_interpretations(
         let path = path.to_owned();
         Arc::new(move || Ok(Box::new(File::open(&path)?) as BoxedReader)) as formats::ReopenFile
     });
-    let import = formats::read_interpretations(source, reopen, &options, order);
-    let import = import.map_err(|error| {
+    formats::read_interpretations(source, reopen, &options, order)
+}
+
+fn parse_history_interpretations(
+    source: BoxedReader,
+    path: &Path,
+    args: &HistoryArgs,
+) -> Result<HistoryInterpretations> {
+    let import = import_file(source, path, args).map_err(|error| {
         // An error that already names an option needs no further hint.
         let has_own_hint = ["type `", "`--"].iter().any(|it| error.to_string().contains(it));
         let hint = match error.kind {
@@ -401,17 +409,14 @@ fn parse_history_interpretations(
             _ => "`squall check --help` lists the formats; choose one with `--format`",
         };
         let hint = if has_own_hint { "" } else { hint };
-        usage(
-            format!("{}: {}", path.display(), name_file_in_command(&error.to_string(), path)),
-            hint,
-        )
+        let message =
+            format!("{}: {}", path.display(), name_file_in_command(&error.to_string(), path));
+        usage(message, hint)
     })?;
     // Do not announce a format that the user specified.
     if is_first_reading(path) {
-        print_import_notes(
-            options.format.map_or(import.format, |_| HistoryFormat::Squall),
-            &import.notes,
-        );
+        let format = if args.format.is_some() { HistoryFormat::Squall } else { import.format };
+        print_import_notes(format, &import.notes);
     }
     Ok(import.interpretations)
 }

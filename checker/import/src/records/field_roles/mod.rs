@@ -8,9 +8,10 @@ mod values;
 
 pub(super) use self::outcomes::CONDITION_RESULT;
 use super::columns::FieldColumn;
-use super::content::could_field_have_role;
 use super::mapping::FieldMapping;
+use super::proposal::is_named_like_client;
 use super::roles::FieldRole;
+use crate::format_name_list;
 use crate::text::ImportAmbiguities;
 
 /// Parts of names that describe the request, the client or the log line.
@@ -54,7 +55,7 @@ pub struct RoleProposal {
 
 impl RoleProposal {
     /// The first of `roles` describes the proposal.
-    fn new(roles: &[(FieldRole, &str)]) -> RoleProposal {
+    pub(super) fn new(roles: &[(FieldRole, &str)]) -> RoleProposal {
         let (role, field) = roles[0];
         RoleProposal {
             fields: vec![field.to_owned()],
@@ -64,6 +65,11 @@ impl RoleProposal {
                 .map(|(role, name)| format!("{}={name}", role.option_name()))
                 .collect(),
         }
+    }
+
+    /// Says how the fields are read, as an imperative.
+    pub fn describe(&self) -> String {
+        format!("read {} as {}", format_name_list(&self.fields), self.role)
     }
 
     /// Returns whether one of the items assigns `role`, such as `key`.
@@ -111,7 +117,7 @@ impl FieldColumn<'_> {
     }
 
     fn is_named_like_client(&self) -> bool {
-        could_field_have_role(&self.name, FieldRole::Process, &[]) || self.name_contains(&["who"])
+        is_named_like_client(&self.name)
     }
 
     fn is_metadata(&self) -> bool {

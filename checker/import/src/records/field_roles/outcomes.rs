@@ -12,6 +12,7 @@ use squall_history::vocabulary::FieldMeaning;
 use super::super::columns::{FieldColumn, is_completed_read, is_conditional};
 use super::super::is_read_only_function;
 use super::super::mapping::FieldMapping;
+use super::super::proposal::likeliest_meaning;
 use super::super::record::unquote;
 use super::super::result_words::{FAILURE_FLAGS, looks_like_failure, says_no_effect};
 use super::super::roles::{FieldRole, normalize_name};
@@ -30,6 +31,7 @@ const SUCCESS_FLAGS: [&str; 10] =
 /// Words for an update that did not apply.
 const REFUSAL_WORDS: [&str; 6] = ["miss", "missed", "lost", "noop", "skipped", "unchanged"];
 
+const WEAK_READS: &str = "a mark of weak reads, which are not checked";
 const NO_EFFECT: &str = "a mark of updates that had no effect";
 
 pub(in super::super) const CONDITION_RESULT: &str = "the result of an update's condition";
@@ -154,14 +156,8 @@ impl FieldColumn<'_> {
             .iter()
             .filter(|word| phase(word).is_none() || *word == success && !is_success(word));
         let item = |word: &String| {
-            let is_definite = FAILURE_FLAGS.iter().any(|it| normalize_name(word).contains(it));
-            let meaning = if word == success {
-                "ok"
-            } else if is_definite {
-                "fail"
-            } else {
-                "info"
-            };
+            let meaning =
+                if word == success { "ok" } else { likeliest_meaning(word, false).keyword };
             format!("{meaning}={word}")
         };
         Some(unknown.map(item).collect())
@@ -208,9 +204,16 @@ impl FieldColumn<'_> {
         if flags.iter().any(|json| parse_flag(json).is_none()) {
             // Any remark on a conditional update would count as its refusal.
             let mut conditional = self.present().filter(|(it, _)| is_conditional(history, it));
-            let fits = flags.iter().any(|json| says_no_effect(json))
-                && conditional.all(|(_, json)| says_no_effect(json));
-            return fits.then(|| self.propose_meaning("refused", NO_EFFECT));
+            if !flags.iter().any(|json| says_no_effect(json))
+                || !conditional.all(|(_, json)| says_no_effect(json))
+            {
+                return None;
+            }
+            let mut proposal = self.propose_meaning("refused", NO_EFFECT);
+            let others =
+                self.words()?.into_iter().filter(|it| !it.is_empty() && !says_no_effect(it));
+            proposal.items.extend(others.map(|word| format!("ok={word}")));
+            return Some(proposal);
         }
         let words_for = |value| flags.iter().filter(move |json| parse_flag(json) == Some(value));
         if self.name_contains(&FAILURE_FLAGS) {
@@ -243,16 +246,24 @@ impl FieldColumn<'_> {
     pub(super) fn as_read_consistency(&self) -> Option<RoleProposal> {
         let is_weak =
             |word: &str| WEAK_READ_WORDS.iter().any(|it| normalize_name(word).starts_with(it));
+        let is_flag = self.present().all(|(_, json)| parse_flag(json).is_some());
+        let is_on_read = |it: &Operation| is_read_only_function(self.history.function(it));
+        let only_reads_have = |flag: bool| {
+            let mut flagged = self.present().filter(|(_, json)| parse_flag(json) == Some(flag));
+            is_flag && flagged.clone().next().is_some() && flagged.all(|(it, _)| is_on_read(it))
+        };
+        if self.name_contains(&WEAK_READ_WORDS) && only_reads_have(true) {
+            return Some(self.propose_meaning("refused", WEAK_READS));
+        }
         let mut weak = self.present().filter(|(_, json)| is_weak(json)).peekable();
         weak.peek()?;
-        let is_on_reads = weak.all(|(it, _)| is_read_only_function(self.history.function(it)));
+        let is_on_reads = weak.all(|(it, _)| is_on_read(it));
         let mut strong = self.words()?;
         strong.retain(|word| !word.is_empty() && !is_weak(word));
         if !is_on_reads || !self.name_contains(&["consist", "mode", "pref", "concern"]) {
             return None;
         }
-        let mut proposal =
-            self.propose_meaning("refused", "a mark of weak reads, which are not checked");
+        let mut proposal = self.propose_meaning("refused", WEAK_READS);
         proposal.items.extend(strong.iter().map(|word| format!("ok={word}")));
         Some(proposal)
     }

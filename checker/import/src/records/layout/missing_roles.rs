@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use super::super::clock::TimeNotation;
 use super::super::mapping::FieldMapping;
 use super::super::name_words::role_by_words;
-use super::super::proposal::{field_values, requires_argument};
+use super::super::record::field_values;
 use super::super::record::{RawRecord, unquote};
 use super::super::resolve_functions;
 use super::super::roles::FieldRole::{
     self, Argument, Begin, End, Process, Result, Time, Type, Value,
 };
 use super::super::roles::normalize_name;
+use super::super::synonyms::requires_argument;
 use super::FieldLayout;
 
 fn count_times(name: &str, sample: &[RawRecord]) -> usize {

@@ -1,0 +1,117 @@
+//! Splits a whole command, such as `SET x 1`, `set(x, 1)` or `["SET","x",1]`, into its function and its
+//! arguments. It also joins the columns of a transfer into its argument.
+
+use serde_json::value::RawValue;
+
+use super::cells::{cell_to_json, split_cells};
+use super::mapping::FieldMapping;
+use super::name_words::{is_listed, split_words};
+use super::proposal::guess_function;
+use super::record::{RawRecord, plain_text};
+use super::roles::FieldRole;
+
+/// A function with its arguments, which are JSON.
+struct Command<'t> {
+    name: &'t str,
+    arguments: Vec<String>,
+    /// Whether only spaces separate the parts, as in the phrase `Put item`.
+    is_phrase: bool,
+}
+
+impl<'t> Command<'t> {
+    fn parse(text: &'t str) -> Option<Command<'t>> {
+        if text.starts_with("[\"") {
+            let items: Vec<&RawValue> = serde_json::from_str(text).ok()?;
+            let name = items[0].get().trim_matches('"');
+            let arguments = items[1..].iter().map(|it| it.get().to_owned()).collect();
+            return Some(Command { name, arguments, is_phrase: false });
+        }
+        let (name, rest) = text.split_at(text.find([' ', '('])?);
+        let list = rest.strip_prefix('(').and_then(|it| it.strip_suffix(')'));
+        let mut arguments = Vec::new();
+        for word in split_cells(list.unwrap_or(rest), if list.is_some() { ',' } else { ' ' }).0 {
+            arguments.extend(cell_to_json(word.trim().trim_matches('\'')));
+        }
+        Some(Command { name, arguments, is_phrase: list.is_none() })
+    }
+
+    /// Returns the roles of the arguments, if they are those that `function` usually has.
+    fn roles(&self, function: &str) -> Option<&'static [&'static str]> {
+        let takes_value = is_listed("write put append enqueue add remove contains", function);
+        Some(match (function, &self.arguments[..]) {
+            ("cas", [_, _]) => &["expected", "new"],
+            ("cas", [_, _, _]) => &["key", "expected", "new"],
+            ("cas" | "txn" | "transfer", _) => return None,
+            (_, []) if !takes_value => &[],
+            (_, [path]) if path.starts_with("\"/") && self.is_phrase => &["key"],
+            ("inc" | "dec", [amount]) if !amount.starts_with('"') => &["argument"],
+            (_, [_]) if !takes_value => &["key"],
+            (_, [value]) if !self.is_phrase || !value.starts_with('"') => &["argument"],
+            (_, [_, _]) if takes_value || is_listed("inc dec", function) => &["key", "argument"],
+            _ => return None,
+        })
+    }
+}
+
+/// Returns whether `text` is a whole command, and cannot be just the name of a function.
+pub(super) fn is_command(text: &str) -> bool {
+    let Some(command) = Command::parse(text) else { return false };
+    let is_name = command.is_phrase
+        && matches!(&command.arguments[..], [word] if word.starts_with('"') && !word.contains('/'));
+    !is_name && guess_function(command.name).is_some_and(|it| command.roles(it).is_some())
+}
+
+/// Returns `record` with the parts of its command, if `--fields` names a function field that has one.
+pub(super) fn with_split_command(record: &RawRecord, mapping: &FieldMapping) -> Option<RawRecord> {
+    let (_, field) = mapping.fields.iter().find(|it| it.0 == FieldRole::F)?;
+    let json = record.get(field).filter(|it| it.contains([' ', '(', '[']))?;
+    let text = plain_text(json);
+    let is_one_name = mapping.canonical_function(&text).is_some() || mapping.ignores(&text);
+    if is_one_name || mapping.keeps_operations_verbatim() {
+        return None;
+    }
+    let command = Command::parse(&text)?;
+    let function = mapping.canonical_function(command.name).or(guess_function(command.name))?;
+    let roles = command.roles(function)?;
+    let mut split = RawRecord { needs_general_reader: true, ..record.clone() };
+    split.fields.retain(|it| it.0 != *field);
+    split.fields.push((field.clone(), serde_json::Value::from(command.name).to_string()));
+    for (role, argument) in roles.iter().zip(command.arguments) {
+        split.fields.push((format!("{field}.{role}"), argument));
+    }
+    Some(split)
+}
+
+/// The parts of a transfer, each with the words that name its column.
+const TRANSFER_PARTS: [(&str, &str); 3] = [
+    ("from", "from src source debit sender payer"),
+    ("to", "to dst dest destination target credit receiver recipient payee"),
+    ("amount", "amount amt cents"),
+];
+
+/// Returns `record` with the argument `{from, to, amount}`, if it is a transfer with a column for each.
+pub(super) fn with_joined_transfer(
+    record: &RawRecord,
+    mapping: &FieldMapping,
+) -> Option<RawRecord> {
+    let is_transfer = |(_, json): &(String, String)| {
+        json.eq_ignore_ascii_case("\"transfer\"")
+            || mapping.functions.iter().any(|it| it.0 == "transfer" && it.1 == plain_text(json))
+    };
+    if !record.fields.iter().any(is_transfer) || mapping.keeps_operations_verbatim() {
+        return None;
+    }
+    let mut joined = RawRecord { needs_general_reader: true, ..record.clone() };
+    let mut parts = Vec::new();
+    for (part, names) in TRANSFER_PARTS {
+        let is_part = |(name, _): &(String, String)| {
+            let mut words = split_words(name);
+            words.retain(|word| !is_listed("account acct id", word));
+            is_listed(names, &words.concat()) && !mapping.mentions(name)
+        };
+        let index = joined.fields.iter().position(is_part)?;
+        parts.push(format!("\"{part}\":{}", joined.fields.remove(index).1));
+    }
+    joined.fields.push(("argument".to_owned(), format!("{{{}}}", parts.join(","))));
+    Some(joined)
+}

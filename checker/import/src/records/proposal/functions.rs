@@ -1,0 +1,222 @@
+//! Proposes the column of functions, the data type, and the meaning of each function.
+
+use rustc_hash::{FxHashMap, FxHashSet};
+
+use super::super::commands::is_command;
+use super::super::functions::FunctionMap;
+use super::super::question::quote_name;
+use super::super::roles::FieldRole::{self, Argument, F, Key, Result, Value};
+use super::super::synonyms::FUNCTIONS;
+use super::table::{Column, SampleOperation};
+use super::verbs::{DataType, has_verb};
+use super::{Draft, highest, share};
+use crate::normalize::{is_batch_read, is_transaction_control};
+
+/// A column with more different words holds no functions.
+const FUNCTIONS_MAX: usize = 24;
+
+const FUNCTION_NAMES: &str = "op func action method command cmd verb request call stmt rpc api";
+
+/// A queue returns its oldest element. So many exceptions, if they are most cases, suggest a stack.
+const NEWEST_FIRST_MIN: usize = 3;
+
+impl<'s> Draft<'s> {
+    /// Proposes a column of whole commands. They are split once `--fields` names it.
+    pub(super) fn find_command_column(&mut self) -> bool {
+        if self.mapping.has_role(F) || self.mapping.keeps_operations_verbatim() {
+            return false;
+        }
+        let score = |column: &Column| {
+            let n_commands = column.texts().filter(|it| is_command(it)).count();
+            if 10 * n_commands >= self.table.n_rows.max(1) { Some(n_commands) } else { None }
+        };
+        let column = match self.column(F) {
+            Some(column) => score(column).and(Some(column)),
+            None => self.best_free(score),
+        };
+        column.inspect(|it| self.assign(F, it)).is_some()
+    }
+
+    pub(super) fn find_function_column(&mut self) {
+        if self.has_any(&[F]) {
+            return;
+        }
+        let by_verbs = self.best_free(score_as_functions);
+        if let Some(column) =
+            by_verbs.or_else(|| self.best_free(|it| self.score_as_own_functions(it)))
+        {
+            self.assign(F, column);
+        }
+    }
+
+    /// Functions of no known data type are few words in a column with a telling name.
+    fn score_as_own_functions(&self, column: &Column) -> Option<usize> {
+        let has_steps = self.table.columns.iter().any(holds_steps);
+        let are_words = column.texts().all(|it| it.starts_with(char::is_alphabetic));
+        let fits = column.has_word(FUNCTION_NAMES)
+            && column.n_distinct <= FUNCTIONS_MAX
+            && are_words
+            && !has_steps;
+        fits.then_some(column.n_distinct)
+    }
+
+    pub(super) fn find_function_meanings(&mut self) {
+        let mut names: Vec<&'s str> = Vec::new();
+        for name in self.column(F).iter().flat_map(|it| it.counted_texts()).map(|it| it.0) {
+            let is_structure = is_transaction_control(name) || self.mapping.ignores(name);
+            if !is_structure && names.len() < FUNCTIONS_MAX {
+                names.push(name);
+            }
+        }
+        let owned_names = names.iter().map(|it| (*it).to_owned());
+        let resolved = FunctionMap::resolve(owned_names, self.mapping, |_| false).ok();
+        let known = |name: &str| {
+            let function = resolved.as_ref()?.get(name)?;
+            FUNCTIONS.into_iter().find(|it| *it == function)
+        };
+        let mapping = self.mapping;
+        let meaning = |data_type: DataType, name: &str| match known(name) {
+            Some(function) => data_type.function_for_verb(function),
+            None => data_type.function_for(mapping.canonical_function(name).unwrap_or(name)),
+        };
+        let mut scores = Vec::new();
+        for data_type in DataType::ALL {
+            self.name_functions(|name| meaning(data_type, name));
+            let n_covered = names.iter().filter(|it| meaning(data_type, it).is_some()).count();
+            if n_covered > 0 {
+                scores.push(((n_covered, self.values_suggest(data_type)), data_type));
+            }
+        }
+        self.data_type = highest(scores.into_iter());
+        let Some(data_type) = self.data_type else { return };
+        self.name_functions(|name| meaning(data_type, name));
+        for name in names {
+            if known(name).is_some() || mapping.canonical_function(name).is_some() {
+                continue;
+            }
+            let returns_lists = self.returns_lists(|it| it.name == name);
+            let function = match meaning(data_type, name) {
+                Some("dequeue") if returns_lists => "drain",
+                _ if returns_lists && data_type != DataType::Set && is_batch_read(name) => continue,
+                Some(function) => function,
+                None => continue,
+            };
+            self.translate(name, function, "standard operations");
+        }
+    }
+
+    fn name_functions(&mut self, meaning: impl Fn(&str) -> Option<&'static str>) {
+        let mut meanings = FxHashMap::default();
+        for operation in &mut self.operations {
+            let name = operation.name;
+            operation.function =
+                *meanings.entry(name).or_insert_with(|| meaning(name).unwrap_or(""));
+        }
+    }
+
+    /// Returns the columns that may hold arguments or results.
+    pub(super) fn value_columns(&self, roles: &[FieldRole]) -> Vec<&'s Column> {
+        let own = self.roles.iter().filter(|it| roles.contains(&it.0)).map(|it| it.1);
+        own.chain(self.free.iter().copied()).collect()
+    }
+
+    fn returns_lists(&self, is_chosen: impl Fn(&SampleOperation<'_>) -> bool) -> bool {
+        let columns = self.value_columns(&[Value, Result]);
+        let mut chosen = self.operations.iter().filter(|it| is_chosen(it));
+        chosen.any(|operation| {
+            columns.iter().any(|it| it.cell(operation.last_row.unwrap_or(0)).is_some_and(is_list))
+        })
+    }
+
+    /// Tells data types with the same verbs apart, such as `SELECT` and `UPDATE`.
+    fn values_suggest(&self, data_type: DataType) -> bool {
+        let columns = self.value_columns(&[Value, Argument]);
+        match data_type {
+            DataType::Set => self.returns_lists(|it| it.function == "read"),
+            DataType::Counter => columns.iter().any(|it| it.has_word("delta by increment step")),
+            _ => false,
+        }
+    }
+
+    /// Looks for signs of a data type that only resembles a built-in one.
+    pub(super) fn find_obstacle(&mut self) {
+        let has_modes = |column: &Column| {
+            let has = |list: &[&str]| column.texts().any(|it| list.contains(&&*it.to_lowercase()));
+            has(&["shared", "read", "reader", "r", "s"])
+                && has(&["exclusive", "write", "writer", "w", "x"])
+        };
+        let is_priority = |column: &Column| {
+            column.has_word("priority prio pri score rank urgency delay") && column.n_distinct > 1
+        };
+        let name_of = |fits: &dyn Fn(&Column) -> bool| {
+            self.free.iter().find(|it| fits(it)).map(|it| quote_name(&it.name))
+        };
+        self.proposal.obstacle = match self.data_type {
+            Some(DataType::Lock) => name_of(&has_modes).map(|name| {
+                format!("{name} suggests a read-write lock, which has no built-in model")
+            }),
+            Some(DataType::Queue) if self.takes_newest_first() => {
+                Some("the results suggest a stack, which has no built-in model".to_owned())
+            }
+            Some(DataType::Queue) => name_of(&is_priority).map(|name| {
+                format!("{name} suggests a priority queue, which has no built-in model")
+            }),
+            _ => None,
+        };
+    }
+
+    fn takes_newest_first(&self) -> bool {
+        let Some(added) = self.column(Argument).or(self.column(Value)) else { return false };
+        let Some(taken) = self.column(Result).or(self.column(Value)) else { return false };
+        let key = |it: &SampleOperation<'_>| self.column(Key)?.cell(it.first_row);
+        // An element that was lost, or that nobody saw leave, would stay in front of all others.
+        let results = FxHashSet::from_iter(self.operations.iter().map(|it| taken.result(it)));
+        let mut waiting = Vec::new();
+        let mut n_newest = 0;
+        let mut n_choices = 0;
+        for operation in &self.operations {
+            if operation.function == "enqueue" {
+                let element = added.argument(operation);
+                if results.contains(&element) {
+                    waiting.push((key(operation), element));
+                }
+            } else if let element @ (key, Some(_)) = (key(operation), taken.result(operation))
+                && let Some(place) = waiting.iter().position(|it| *it == element)
+            {
+                let n_older = waiting[..place].iter().filter(|it| it.0 == key).count();
+                let n_newer = waiting[place + 1..].iter().filter(|it| it.0 == key).count();
+                n_choices += usize::from(n_older != n_newer);
+                n_newest += usize::from(n_older > n_newer);
+                waiting.remove(place);
+            }
+        }
+        n_newest >= NEWEST_FIRST_MIN && 2 * n_newest > n_choices
+    }
+}
+
+/// Returns whether `text` is a list in JSON, or an array of PostgreSQL.
+pub(super) fn is_list(text: &str) -> bool {
+    text.starts_with('[') || text.starts_with('{') && !text.contains(':') && text != "{}"
+}
+
+/// Returns whether the column holds transactions such as `[["r","x",1]]`.
+pub(super) fn holds_steps(column: &Column) -> bool {
+    column.texts().any(|it| it.starts_with("[[\""))
+}
+
+/// Returns the share of the rows that have a verb, and then the number of different verbs.
+fn score_as_functions(column: &Column) -> Option<(f64, usize)> {
+    let is_function = |text: &str| {
+        let is_data = text.contains(['{', '[', '=']) || text.starts_with('/');
+        !is_data && has_verb(text) || is_transaction_control(text)
+    };
+    if column.n_distinct > FUNCTIONS_MAX {
+        return None;
+    }
+    let counts = column.counted_texts();
+    let verbs = Vec::from_iter(counts.iter().filter(|it| is_function(it.0)));
+    let fit = share(verbs.iter().map(|it| it.1).sum(), column.texts().count());
+    // `commit` and `rollback` alone are statuses.
+    let has_operation = verbs.iter().any(|it| !is_transaction_control(it.0));
+    (fit > 0.5 && has_operation).then_some((fit * verbs.len().min(2) as f64, verbs.len()))
+}

@@ -1,0 +1,117 @@
+//! Proposes a meaning for each unknown word in the columns of event types and outcomes.
+
+use std::cmp::Reverse;
+
+use squall_history::event::EventType;
+
+use super::super::result_words::{looks_like_absence, option_word, says_refusal};
+use super::super::roles::FieldRole::{self, Outcome, Type};
+use super::super::roles::normalize_name;
+use super::super::synonyms::{EventPhase, parse_flag};
+use super::Draft;
+use super::table::Column;
+
+/// The column may have one word for each of gRPC's codes.
+const WORDS_MAX: usize = 17;
+
+/// A meaning of a status.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in super::super) struct StatusMeaning {
+    /// Its keyword in `--fields`.
+    pub(in super::super) keyword: &'static str,
+    pub(in super::super) description: &'static str,
+}
+
+const SUCCESS: StatusMeaning = StatusMeaning { keyword: "ok", description: "a success" };
+const FAILURE: StatusMeaning =
+    StatusMeaning { keyword: "fail", description: "a failure that never takes effect" };
+const UNKNOWN: StatusMeaning = StatusMeaning { keyword: "info", description: "an unknown outcome" };
+const ABSENCE: StatusMeaning =
+    StatusMeaning { keyword: "absent", description: "a key that was not found" };
+const MISMATCH: StatusMeaning =
+    StatusMeaning { keyword: "mismatch", description: "a condition that did not hold" };
+
+/// Returns the likeliest meaning of a status that is not the file's usual one. A model program
+/// interprets missing keys and conditions itself.
+pub(in super::super) fn likeliest_meaning(word: &str, is_verbatim: bool) -> StatusMeaning {
+    let plain = normalize_name(word);
+    let says = |parts: &[&str]| parts.iter().any(|it| plain.contains(it));
+    if says(&["unknown", "timeout", "timedout", "maybe", "ambiguous", "lost", "noresponse"]) {
+        UNKNOWN
+    } else if !is_verbatim && looks_like_absence(&format!("\"{word}\"")) {
+        ABSENCE
+    } else if !is_verbatim && says(&["mismatch", "casfail", "condition", "notstored", "conflict"]) {
+        MISMATCH
+    } else if says_refusal(word) {
+        FAILURE
+    } else if ["stored", "deleted", "found", "hit", "granted", "acquired", "released", "swapped"]
+        .contains(&plain.as_str())
+    {
+        SUCCESS
+    } else {
+        UNKNOWN
+    }
+}
+
+impl<'s> Draft<'s> {
+    pub(super) fn find_status_meanings(&mut self) {
+        self.open_status_object();
+        let has_outcomes = self.column(Type).is_some_and(|column| {
+            let says_outcome = |it| matches!(self.phase_of(it), Some(EventPhase::Completed(_)));
+            !self.layout.has_constant_type && column.texts().any(says_outcome)
+        });
+        if self.invocation_flags().contains(&false) {
+            self.translate_statuses(Type);
+        }
+        if !has_outcomes {
+            self.translate_statuses(Outcome);
+        }
+    }
+
+    /// Of a status such as `{"code":"OK"}`, takes the inner field.
+    fn open_status_object(&mut self) {
+        let Some(outer) = self.column(Outcome) else { return };
+        let is_status = |it: &&'s Column| {
+            it.name != outer.name
+                && it.overlaps(outer)
+                && FieldRole::from_field_name(&it.name) == Some(Outcome)
+        };
+        if let Some(inner) = self.table.columns.iter().find(is_status) {
+            self.roles.retain(|it| it.0 != Outcome);
+            self.assign(Outcome, inner);
+        }
+    }
+
+    /// Unless some word is known to mean success, the commonest one does.
+    fn translate_statuses(&mut self, role: FieldRole) {
+        let Some(column) = self.column(role) else { return };
+        let mut words = column.counted_texts();
+        words.sort_by_key(|it| Reverse(it.1));
+        let mut has_success = words.iter().any(|it| {
+            use EventPhase::{Completed, Returned};
+            matches!(self.phase_of(it.0), Some(Returned | Completed(EventType::Ok)))
+        });
+        words.retain(|it| self.phase_of(it.0).is_none());
+        for (word, _) in words.into_iter().take(WORDS_MAX) {
+            let is_flag_of_commits = column.has_word("committed applied");
+            let meaning = match likeliest_meaning(word, self.mapping.keeps_operations_verbatim()) {
+                _ if is_flag_of_commits && parse_flag(word) == Some(false) => FAILURE,
+                UNKNOWN if !has_success && !says_failure(word) => SUCCESS,
+                // Only an update of a register can have a condition.
+                MISMATCH if self.data_type != Some(super::DataType::Register) => FAILURE,
+                meaning => meaning,
+            };
+            has_success |= meaning == SUCCESS;
+            let name = if word.contains(',') { option_word(word) } else { word };
+            self.translate(name, meaning.keyword, meaning.description);
+            // JavaScript rejects a promise for any error, even a timeout.
+            if word == "fulfilled" {
+                self.translate("rejected", UNKNOWN.keyword, UNKNOWN.description);
+            }
+        }
+    }
+}
+
+fn says_failure(word: &str) -> bool {
+    super::super::result_words::looks_like_failure(&format!("\"{word}\""))
+}

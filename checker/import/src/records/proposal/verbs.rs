@@ -1,0 +1,99 @@
+//! Lists the verbs with which common APIs name the operations of each data type.
+
+use super::super::name_words::{is_listed, split_words};
+use super::super::synonyms::FunctionMeaning;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum DataType {
+    Register,
+    Counter,
+    Set,
+    Queue,
+    Lock,
+    Bank,
+}
+
+use DataType::{Bank, Counter, Lock, Queue, Register, Set};
+
+/// The verbs with which any data type but a queue or a lock is read.
+const READS: &str = "read get select load lookup find fetch query retrieve view show deref";
+
+/// Each data type's functions, with their verbs.
+const VERBS: [(DataType, &str, &str); 22] = [
+    (Register, "read", READS),
+    (Register, "read", "range hget"),
+    (Register, "write", "write put set store save update upsert replace insert post reset hset"),
+    (Register, "delete", "delete del remove erase unlink hdel d"),
+    (Register, "cas", "cas"),
+    (Register, "append", "append"),
+    (Counter, "read", READS),
+    (Counter, "read", "count total"),
+    (Counter, "inc", "inc increment incrby hincrby incrementandget addandget add update bump"),
+    (Counter, "dec", "dec decrement decrby decrementandget subtract"),
+    (Counter, "write", "write reset"),
+    (Set, "read", READS),
+    (Set, "read", "list scan members smembers"),
+    (Set, "add", "add insert put sadd"),
+    (Set, "remove", "remove delete del erase discard srem"),
+    (Set, "contains", "contains exists sismember"),
+    (Queue, "enqueue", "enqueue push lpush rpush send publish produce offer put add submit"),
+    (Queue, "dequeue", "dequeue pop lpop rpop blpop brpop poll receive recv consume take get"),
+    (Lock, "acquire", "acquire obtain take"),
+    (Lock, "release", "release free"),
+    (Bank, "transfer", "transfer move pay"),
+    (Bank, "read", "read get select audit snapshot balances"),
+];
+
+/// Words that make a verb another operation, as in `putIfAbsent` or `popMin`.
+const MODIFIERS: &str = "and or if unless nx xx ex min max many multi batch bulk front back first \
+    last shared prefix ttl expiry conditional conditionally version stale cached weak";
+
+impl DataType {
+    pub(super) const ALL: [DataType; 6] = [Register, Counter, Set, Queue, Lock, Bank];
+
+    /// Returns the function of this data type that `verb` stands for.
+    pub(super) fn function_for_verb(self, verb: &str) -> Option<&'static str> {
+        let known = match FunctionMeaning::from_name(verb) {
+            FunctionMeaning::Known(function) => function,
+            _ => verb,
+        };
+        let mut entries = VERBS.iter().filter(|it| it.0 == self);
+        entries.find(|it| is_listed(it.2, known)).map(|it| it.1)
+    }
+
+    /// Returns the function of this data type that a name such as `kv.v1.Store/GetItem` stands for.
+    pub(super) fn function_for(self, name: &str) -> Option<&'static str> {
+        let words = split_words(name.rsplit(['/', '.', ':']).next()?);
+        let joined = words.concat();
+        if let Some(function) = self.function_for_verb(joined.trim_end_matches("async")) {
+            return Some(function);
+        }
+        // A read lock is shared.
+        let is_modifier = |word: &String| {
+            is_listed(MODIFIERS, word)
+                || self == Lock && is_listed("read write", word)
+                || self != Lock && Lock.function_for_verb(word).is_some()
+        };
+        if words.iter().any(is_modifier) {
+            return None;
+        }
+        let mut functions = words.iter().filter_map(|word| self.function_for_verb(word));
+        let first = functions.next()?;
+        functions.all(|it| it == first).then_some(first)
+    }
+}
+
+/// Returns whether `name` could be a function of some data type.
+pub(in super::super) fn has_verb(name: &str) -> bool {
+    guess_function(name).is_some()
+        || matches!(FunctionMeaning::from_name(name), FunctionMeaning::Ambiguous(_))
+}
+
+/// Returns the function that an unknown name probably stands for. One that names two functions, such
+/// as `getAndSet`, is neither of them.
+pub fn guess_function(name: &str) -> Option<&'static str> {
+    match FunctionMeaning::from_name(name) {
+        FunctionMeaning::Known(function) => Some(function),
+        _ => DataType::ALL.into_iter().find_map(|it| it.function_for(name)),
+    }
+}
