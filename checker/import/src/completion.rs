@@ -56,7 +56,11 @@ impl Completion {
             && history.functions.find("append").is_none()
             && count_distinct_results(history) > 2
             && file.readings().all(|it| count_reads_of_written_values(&it.history) == 0);
-        !file.has_unknown_functions() && !are_reads_unrelated && self.gaps.obstacle.is_none()
+        file.unknown_functions().is_empty() && !are_reads_unrelated && self.gaps.obstacle.is_none()
+    }
+
+    pub(crate) fn unknown_functions(&self) -> Vec<&str> {
+        self.file.iter().flat_map(HistoryInterpretations::unknown_functions).collect()
     }
 
     fn mapping(&self, saved: &SavedFile) -> FieldMapping {

@@ -411,18 +411,10 @@ fn read_with_diagnostics(
     };
     let ambiguities = diagnostics.take_ambiguities();
     if read.is_err() && !ambiguities.arrays.is_empty() {
-        let option = |names: &[String]| {
-            let items = names.iter().map(|name| format!("array={name}"));
-            format!("`{}`", options.fields.to_fields_option(items))
-        };
-        let choices: Vec<String> = ambiguities.arrays.chunks(1).take(8).map(option).collect();
-        let mut message =
-            format!("to choose the array with the operations, type {}", choices.join(" or "));
-        if choices.len() > 1 {
-            message +=
-                &format!("; if all are parts of one history, type {}", option(&ambiguities.arrays));
-        }
-        return Err(file_error(ReadErrorKind::Meaning(message)));
+        return Err(file_error(ReadErrorKind::Question(repairs::ask_for_array(
+            &ambiguities.arrays,
+            &options.fields,
+        ))));
     }
     let (mut history, notes) = diagnostics.finish_history(read)?;
     history.header = history.header.or(header);

@@ -52,7 +52,7 @@ pub(crate) fn add_readings(
     let set = &mut file.interpretations;
     set.omissions.gaps = match saved {
         _ if !is_home_made => FieldGaps::default(),
-        _ if gaps.fields.is_empty() && !set.has_unknown_functions() => FieldGaps::default(),
+        _ if gaps.fields.is_empty() && set.unknown_functions().is_empty() => FieldGaps::default(),
         Some(saved) => match Completion::find(saved, Vec::new()) {
             completion if gaps.fields.is_empty() && !completion.is_plausible() => {
                 FieldGaps::default()

@@ -6,9 +6,7 @@ use squall_history::error::{HistoryReadError, ReadAnswer, ReadErrorKind, ReadQue
 
 use super::completion::Completion;
 use super::gaps::FieldGaps;
-use super::records::{
-    DURATION_NAMES, RoleProposal, count_distinct_results, count_reads_of_written_values,
-};
+use super::records::{DURATION_NAMES, count_distinct_results, count_reads_of_written_values};
 use super::saved_file::SavedFile;
 use super::{FieldMapping, format_name_list};
 
@@ -44,6 +42,13 @@ pub(crate) fn add_repairs(error: HistoryReadError, saved: &SavedFile) -> History
     } else if !question.answers.is_empty() && !question.to_string().contains("=…") || names_option
     {
         question.answers = complete_answers(question.answers, saved);
+        let functions = completion.unknown_functions();
+        if !functions.is_empty() {
+            let names = format_name_list(&functions);
+            question.problem += &format!(
+                "; no built-in model has the function {names}, so map it too, or {OWN_MODEL_ADVICE}"
+            );
+        }
     } else if !add_alternatives(&mut question, saved) {
         return error;
     }
@@ -54,22 +59,40 @@ fn answer(purpose: String, items: Vec<String>, mapping: &FieldMapping) -> ReadAn
     ReadAnswer { purpose, option: mapping.to_fields_option(items.clone()), items }
 }
 
+/// Asks which of the `arrays` of a JSON file hold the operations. Numbered ones are likely parts of
+/// one history, such as one for each client.
+pub(crate) fn ask_for_array(arrays: &[String], mapping: &FieldMapping) -> ReadQuestion {
+    let choose = |purpose: &str, names: &[String]| {
+        answer(purpose.to_owned(), names.iter().map(|it| format!("array={it}")).collect(), mapping)
+    };
+    let stem = |name: &str| name.replace(char::is_numeric, "");
+    let are_numbered = arrays.iter().all(|it| stem(it) == stem(&arrays[0]));
+    let mut answers = Vec::new();
+    if arrays.len() > 1 && !are_numbered {
+        answers.extend(arrays.chunks(1).take(8).map(|it| choose(&format_name_list(it), it)));
+    }
+    answers.push(choose(if arrays.len() > 1 { "the parts of one history" } else { "" }, arrays));
+    let problem = format!("the operations could be in the array {}", format_name_list(arrays));
+    ReadQuestion { problem, answers, is_proposal: false }
+}
+
 /// Makes `gaps` the first answer, and keeps the others that contradict it.
 fn propose(question: &mut ReadQuestion, gaps: &FieldGaps, mapping: &FieldMapping) {
-    let mut steps = Vec::from_iter(gaps.proposals.iter().map(RoleProposal::describe));
     let ignored = gaps.ignored_names();
     if !ignored.is_empty() {
-        let names = format_name_list(&ignored);
-        steps.push(format!("ignore {names}, if that does not change what an operation means"));
-    }
-    if !steps.is_empty() {
-        question.problem += &format!("; proposal: {}", steps.join("; "));
+        question.problem += &format!(
+            "; the proposal ignores {}, which is right only if that does not change what an operation \
+             means",
+            format_name_list(&ignored)
+        );
     }
     let is_included = |it: &ReadAnswer| it.items.iter().all(|item| gaps.items.contains(item));
     let purpose = question.answers.iter().find(|it| is_included(it)).map(|it| it.purpose.clone());
-    question
-        .answers
-        .retain(|it| !is_included(it) && !it.purpose.is_empty() && !it.option.contains('…'));
+    let is_real_choice = |it: &ReadAnswer| {
+        let only_ignores = it.items.iter().all(|item| item.starts_with("ignore="));
+        !it.purpose.is_empty() && !it.option.contains('…') && !only_ignores
+    };
+    question.answers.retain(|it| !is_included(it) && is_real_choice(it));
     question.answers.insert(0, answer(purpose.unwrap_or_default(), gaps.items.clone(), mapping));
     question.is_proposal = true;
 }
@@ -136,10 +159,13 @@ pub(crate) fn find_repair_items(saved: &SavedFile, mapping: &FieldMapping) -> Ve
         Some((fit, item))
     });
     let items: Vec<((usize, bool, bool), String)> = items.collect();
+    let is_value = |item: &String| value_names.iter().any(|name| *item == format!("result={name}"));
+    if let Some((_, item)) = items.iter().find(|(fit, item)| fit.0 > 0 && is_value(item)) {
+        return vec![item.clone()];
+    }
     let most = items.iter().map(|(fit, _)| *fit).max();
     let mut best = Vec::from_iter(items.into_iter().filter(|it| Some(it.0) == most).map(|it| it.1));
     // Beside the field that holds the values, any field that reads lack would fit as their result.
-    let is_value = |item: &String| value_names.iter().any(|name| *item == format!("result={name}"));
     if best.iter().any(is_value) {
         best.retain(|item| is_value(item) || !item.starts_with("result="));
     }

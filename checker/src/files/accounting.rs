@@ -5,11 +5,13 @@ use super::unknown_functions::CUSTOM_MODEL_HINT;
 use super::unnamed_clients::doubt_unnamed_clients;
 use crate::check::CheckResult;
 use crate::check::client_ties::doubt_simultaneous_rows;
-use crate::finding::{Remedy, Rule, RuleFinding};
+use crate::finding::{Assumption, Remedy, Rule, RuleFinding};
 use crate::formats::{
     FieldGaps, FieldMapping, HistoryInterpretations, OWN_MODEL_ADVICE, format_name_list,
 };
+use crate::history::History;
 use crate::note::Note;
+use crate::transactions::IsolationLevel;
 use crate::verdict::Verdict;
 
 /// Qualifies the `result` on which the readings of `file` agree.
@@ -31,6 +33,7 @@ pub(super) fn account_for_input(
             .with_evidence(describe_failure(&result));
         result = result.withdrawn(finding.with_advice(doubt.remedy));
     }
+    propose_stated_level(&file.main.history, &mut result);
     result = doubt_simultaneous_rows(&file.main.history, result);
     if !omissions.gaps.fields.is_empty() {
         let finding = describe_gaps(&omissions.gaps, &file.fields, &result);
@@ -44,6 +47,28 @@ pub(super) fn account_for_input(
     }
     result.notes.extend(omissions.notes().into_iter().map(Note::Import));
     result
+}
+
+/// If the verdict needs an isolation level, proposes the one that all rows state.
+fn propose_stated_level(history: &History, result: &mut CheckResult) {
+    let Some(finding) = result.findings.first_mut() else { return };
+    if finding.rule != Rule::Isolation
+        || finding.verdict != Verdict::Unknown
+        || finding.detail.is_some()
+    {
+        return;
+    }
+    let is_level = |name: &&str| name.to_lowercase().contains("isolation");
+    let Some(name) = history.extra_field_names().find(is_level) else { return };
+    let fields = history.shared_extra_fields();
+    let mut words = fields.values(name).map(|json| json.trim_matches(['"', ':']));
+    let Some(first) = words.next() else { return };
+    let value = first.to_lowercase().replace([' ', '_'], "-");
+    if words.all(|it| it == first) && value.parse::<IsolationLevel>().is_ok() {
+        let condition = format!("the store promises the level in {}", format_name_list(&[name]));
+        finding.remedy =
+            Some(Remedy::Assume(Assumption { condition, option: "--promises", value }));
+    }
 }
 
 /// Replaces the advice on unknown functions with the mapping that makes them standard ones.
@@ -61,8 +86,11 @@ fn propose_functions(file: &HistoryInterpretations, result: CheckResult) -> Chec
 }
 
 fn describe_proposals(gaps: &FieldGaps) -> Vec<String> {
-    let mut lines =
-        Vec::from_iter(gaps.proposals.iter().map(|it| format!("proposal: {}", it.describe())));
+    let mut lines = Vec::from_iter(
+        gaps.proposals
+            .iter()
+            .map(|it| format!("proposal: read {} as {}", format_name_list(&it.fields), it.role)),
+    );
     let ignored = gaps.ignored_names();
     if !ignored.is_empty() {
         lines.push(format!(

@@ -20,6 +20,10 @@ pub(super) fn split_joined_sets(history: &mut History) -> Option<String> {
     let is_read = |it: &Operation| it.f == OpFunction::Read && it.outcome == Outcome::Ok;
     let reads = history.operations.iter().filter(|it| is_read(it));
     let results = Vec::from_iter(reads.filter_map(|it| Some(history.value(it.observed()?))));
+    // PostgreSQL prints the array `[1]` as `{1}`, so its empty one looks like an object.
+    if results.iter().any(|json| json == "{}") && results.iter().any(|json| json.starts_with('[')) {
+        return replace_empty_objects(history);
+    }
     let has_text = results.iter().any(|json| json.starts_with('"'));
     if !has_text || results.iter().any(|json| json.starts_with(['[', '{'])) {
         return None;
@@ -45,6 +49,17 @@ pub(super) fn split_joined_sets(history: &mut History) -> Option<String> {
         }
     }
     Some(format!("assuming that a read lists the elements of a set, separated by `{separator}`"))
+}
+
+fn replace_empty_objects(history: &mut History) -> Option<String> {
+    let object = history.values.intern("{}").ok()?;
+    let list = history.values.intern("[]").ok()?;
+    for read in history.operations.iter_mut().filter(|it| it.f == OpFunction::Read) {
+        if read.observed == object {
+            read.observed = list;
+        }
+    }
+    Some("assuming that `{}` is the empty set".to_owned())
 }
 
 /// Returns whether `json` is a text that names several of the `added` elements.

@@ -108,13 +108,15 @@ pub struct HistoryInterpretations {
 }
 
 impl HistoryInterpretations {
-    /// Returns whether some operation has a function that no built-in model knows.
-    pub(crate) fn has_unknown_functions(&self) -> bool {
+    /// Returns the functions of operations that no built-in model knows.
+    pub(crate) fn unknown_functions(&self) -> Vec<&str> {
         let history = &self.main.history;
-        let unknown =
-            Vec::from_iter(history.functions.iter().filter(|it| !crate::is_known_function(it)));
-        !unknown.is_empty()
-            && history.operations.iter().any(|it| unknown.contains(&history.function(it)))
+        let mut names = Vec::from_iter(history.functions.iter());
+        names.retain(|name| {
+            !crate::is_known_function(name)
+                && history.operations.iter().any(|it| history.function(it) == *name)
+        });
+        names
     }
 
     /// Returns all readings, the likeliest first.

@@ -23,11 +23,17 @@ impl<'t> Command<'t> {
         if text.starts_with("[\"") {
             let items: Vec<&RawValue> = serde_json::from_str(text).ok()?;
             let name = items[0].get().trim_matches('"');
+            if name.contains(' ') {
+                return None;
+            }
             let arguments = items[1..].iter().map(|it| it.get().to_owned()).collect();
             return Some(Command { name, arguments, is_phrase: false });
         }
         let (name, rest) = text.split_at(text.find([' ', '('])?);
         let list = rest.strip_prefix('(').and_then(|it| it.strip_suffix(')'));
+        if list.unwrap_or(rest).contains(['(', ')']) {
+            return None;
+        }
         let mut arguments = Vec::new();
         for word in split_cells(list.unwrap_or(rest), if list.is_some() { ',' } else { ' ' }).0 {
             arguments.extend(cell_to_json(word.trim().trim_matches('\'')));
@@ -38,7 +44,11 @@ impl<'t> Command<'t> {
     /// Returns the roles of the arguments, if they are those that `function` usually has.
     fn roles(&self, function: &str) -> Option<&'static [&'static str]> {
         let takes_value = is_listed("write put append enqueue add remove contains", function);
+        let is_on_hash = is_listed("hget hset hdel", &self.name.to_lowercase());
         Some(match (function, &self.arguments[..]) {
+            (_, [_, _]) if is_on_hash && !takes_value => &["hash", "key"],
+            (_, [_, _, _]) if is_on_hash && takes_value => &["hash", "key", "argument"],
+            _ if is_on_hash => return None,
             ("cas", [_, _]) => &["expected", "new"],
             ("cas", [_, _, _]) => &["key", "expected", "new"],
             ("cas" | "txn" | "transfer", _) => return None,
@@ -53,12 +63,19 @@ impl<'t> Command<'t> {
     }
 }
 
-/// Returns whether `text` is a whole command, and cannot be just the name of a function.
-pub(super) fn is_command(text: &str) -> bool {
+/// Returns whether `text` has the name of a function, and then its usual arguments.
+pub(super) fn can_split(text: &str) -> bool {
     let Some(command) = Command::parse(text) else { return false };
-    let is_name = command.is_phrase
-        && matches!(&command.arguments[..], [word] if word.starts_with('"') && !word.contains('/'));
-    !is_name && guess_function(command.name).is_some_and(|it| command.roles(it).is_some())
+    guess_function(command.name).is_some_and(|it| command.roles(it).is_some())
+}
+
+/// Returns whether `text` is a whole command, and cannot be just a name such as `Get item`.
+pub(super) fn is_command(text: &str) -> bool {
+    let is_name = |command: Command<'_>| match &command.arguments[..] {
+        [word] => command.is_phrase && word.starts_with('"') && !word.contains('/'),
+        _ => false,
+    };
+    can_split(text) && !Command::parse(text).is_some_and(is_name)
 }
 
 /// Returns `record` with the parts of its command, if `--fields` names a function field that has one.

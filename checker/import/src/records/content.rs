@@ -202,7 +202,9 @@ fn role_by_name_and_values(
     };
     let has_begin = || {
         let mut begins = mapping.fields.iter().filter(|(role, _)| *role == FieldRole::Begin);
-        sample.iter().any(|record| record.get("inv").or(record.get("call")).is_some())
+        let has = |name| sample.iter().any(|record| record.get(name).is_some());
+        has("inv")
+            || has("call") && !holds_no_times("call", sample)
             || !mapping.has_completion_time_field()
                 && begins.any(|(_, begin)| sample.iter().all(|it| follows(it, begin)))
     };

@@ -11,7 +11,6 @@ use super::columns::FieldColumn;
 use super::mapping::FieldMapping;
 use super::proposal::is_named_like_client;
 use super::roles::FieldRole;
-use crate::format_name_list;
 use crate::text::ImportAmbiguities;
 
 /// Parts of names that describe the request, the client or the log line.
@@ -65,11 +64,6 @@ impl RoleProposal {
                 .map(|(role, name)| format!("{}={name}", role.option_name()))
                 .collect(),
         }
-    }
-
-    /// Says how the fields are read, as an imperative.
-    pub fn describe(&self) -> String {
-        format!("read {} as {}", format_name_list(&self.fields), self.role)
     }
 
     /// Returns whether one of the items assigns `role`, such as `key`.

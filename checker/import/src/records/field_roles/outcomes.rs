@@ -303,6 +303,10 @@ impl FieldColumn<'_> {
         // A code is 0 on success, whereas a count of rows is 1.
         let is_other_code = |json: &&str| json.parse::<i64>().is_ok_and(|it| !matches!(it, 0 | 1));
         let is_code = results.contains("0") && results.iter().any(is_other_code);
+        let reads = self.present().filter(|(it, _)| is_completed_read(history, it));
+        if reads.map(|(_, json)| json).any(|json| is_other_code(&json)) && results.len() > 2 {
+            return None;
+        }
         let is_negative = is_code
             || self.name_contains(&FAILURE_FLAGS)
             || self.name_contains(&["mismatch", "fail", "code", "errno"])

@@ -2,7 +2,7 @@
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::super::commands::is_command;
+use super::super::commands::{can_split, is_command};
 use super::super::functions::FunctionMap;
 use super::super::question::quote_name;
 use super::super::roles::FieldRole::{self, Argument, F, Key, Result, Value};
@@ -27,8 +27,11 @@ impl<'s> Draft<'s> {
             return false;
         }
         let score = |column: &Column| {
-            let n_commands = column.texts().filter(|it| is_command(it)).count();
-            if 10 * n_commands >= self.table.n_rows.max(1) { Some(n_commands) } else { None }
+            let n_commands = column.texts().filter(|it| can_split(it)).count();
+            let fits = column.texts().any(is_command)
+                && 3 * n_commands >= self.table.n_rows
+                && 10 * n_commands >= 9 * column.texts().count();
+            fits.then_some(n_commands)
         };
         let column = match self.column(F) {
             Some(column) => score(column).and(Some(column)),
@@ -70,13 +73,16 @@ impl<'s> Draft<'s> {
         }
         let owned_names = names.iter().map(|it| (*it).to_owned());
         let resolved = FunctionMap::resolve(owned_names, self.mapping, |_| false).ok();
+        // Without steps, a `txn` is a conditional write, as in etcd.
+        let has_steps = self.table.columns.iter().any(|it| it.texts().any(is_list));
         let known = |name: &str| {
             let function = resolved.as_ref()?.get(name)?;
-            FUNCTIONS.into_iter().find(|it| *it == function)
+            FUNCTIONS.into_iter().find(|it| *it == function && (has_steps || *it != "txn"))
         };
         let mapping = self.mapping;
         let meaning = |data_type: DataType, name: &str| match known(name) {
             Some(function) => data_type.function_for_verb(function),
+            None if name.eq_ignore_ascii_case("txn") => data_type.function_for_verb("cas"),
             None => data_type.function_for(mapping.canonical_function(name).unwrap_or(name)),
         };
         let mut scores = Vec::new();
@@ -91,7 +97,10 @@ impl<'s> Draft<'s> {
         let Some(data_type) = self.data_type else { return };
         self.name_functions(|name| meaning(data_type, name));
         for name in names {
-            if known(name).is_some() || mapping.canonical_function(name).is_some() {
+            if name.contains(['[', '{', '(', ','])
+                || known(name).is_some()
+                || mapping.canonical_function(name).is_some()
+            {
                 continue;
             }
             let returns_lists = self.returns_lists(|it| it.name == name);
@@ -170,19 +179,24 @@ impl<'s> Draft<'s> {
         let Some(taken) = self.column(Result).or(self.column(Value)) else { return false };
         let key = |it: &SampleOperation<'_>| self.column(Key)?.cell(it.first_row);
         // An element that was lost, or that nobody saw leave, would stay in front of all others.
-        let results = FxHashSet::from_iter(self.operations.iter().map(|it| taken.result(it)));
+        let dequeues = self.operations.iter().filter(|it| it.function == "dequeue");
+        let mut results = FxHashSet::from_iter(dequeues.map(|it| taken.result(it)));
         let mut waiting = Vec::new();
         let mut n_newest = 0;
         let mut n_choices = 0;
         for operation in &self.operations {
             if operation.function == "enqueue" {
                 let element = added.argument(operation);
+                // The row of a slow `enqueue` may follow that of its `dequeue`.
                 if results.contains(&element) {
                     waiting.push((key(operation), element));
                 }
-            } else if let element @ (key, Some(_)) = (key(operation), taken.result(operation))
-                && let Some(place) = waiting.iter().position(|it| *it == element)
-            {
+                continue;
+            }
+            let key = key(operation);
+            let element = taken.result(operation);
+            results.remove(&element);
+            if let Some(place) = waiting.iter().position(|it| *it == (key, element)) {
                 let n_older = waiting[..place].iter().filter(|it| it.0 == key).count();
                 let n_newer = waiting[place + 1..].iter().filter(|it| it.0 == key).count();
                 n_choices += usize::from(n_older != n_newer);

@@ -23,6 +23,8 @@ mod times;
 mod values;
 mod verbs;
 
+use squall_history::vocabulary::FieldMeaning;
+
 pub(super) use self::clients::is_named_like_client;
 pub(super) use self::statuses::likeliest_meaning;
 use self::table::{Column, SampleOperation, SampleTable};
@@ -112,6 +114,12 @@ impl<'s> Draft<'s> {
             match layout.role_of(&column.name) {
                 Some(role) => roles.push((role, column)),
                 None if unmapped.contains(&column.field) => free.push(column),
+                // It may be the result of a set's `contains`.
+                None if FieldMeaning::from_field(&column.name) == Some(FieldMeaning::Found)
+                    && !mapping.mentions(&column.name) =>
+                {
+                    free.push(column);
+                }
                 None => {}
             }
         }

@@ -19,9 +19,10 @@ use DataType::{Bank, Counter, Lock, Queue, Register, Set};
 const READS: &str = "read get select load lookup find fetch query retrieve view show deref";
 
 /// Each data type's functions, with their verbs.
-const VERBS: [(DataType, &str, &str); 22] = [
+const VERBS: [(DataType, &str, &str); 23] = [
     (Register, "read", READS),
-    (Register, "read", "range hget"),
+    (Register, "read", "range hget lesen lire leer lecture"),
+    (Register, "write", "schreiben écrire ecrire escribir écriture"),
     (Register, "write", "write put set store save update upsert replace insert post reset hset"),
     (Register, "delete", "delete del remove erase unlink hdel d"),
     (Register, "cas", "cas"),

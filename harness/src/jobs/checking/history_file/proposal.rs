@@ -67,7 +67,7 @@ impl TrialCheck<'_> {
         let fields = self.args.field_mapping().items_with(answer.items).join(",");
         let mut options = typed.clone().with("--fields", &fields);
         let mut condition = match answer.purpose.as_str() {
-            "" => "if the proposal is right".to_owned(),
+            "" => "if this mapping is right".to_owned(),
             purpose => format!("for {purpose}"),
         };
         if let Some(assumption) = self.find_assumption(&fields) {
