@@ -74,6 +74,10 @@ impl SavedFile {
         use ReadErrorKind::{Edn, Foreign, Io};
         let is_final = match &first {
             Ok((_, file)) => !file.has_late_role,
+            // A sample of the wrong array would mislead all later readings.
+            Err(HistoryReadError { kind: ReadErrorKind::Question(question), .. }) => {
+                question.answers.iter().flat_map(|it| &it.items).any(|it| it.starts_with("array="))
+            }
             Err(error) => matches!(error.kind, Io(_) | Edn(_) | Foreign(_)),
         };
         if !is_final {

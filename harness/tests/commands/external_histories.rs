@@ -172,7 +172,7 @@ fn the_one_printed_option_reads_a_home_made_file_rightly() {
         let first = squall.run(&["check", "history.log"]).text();
         let options = Vec::from_iter(first.split("--fields ").skip(1));
         let [option] = options[..] else { panic!("expected one option: {first}") };
-        let items = option.split('`').next().unwrap();
+        let items = option.split(['`', ' ']).next().unwrap();
         let output = squall.run(&["check", "history.log", "--model", model, "--fields", items]);
         assert_eq!(exit_code(&output), code, "{text}\n{first}\n{}", output.text());
         assert!(!output.text().contains("match nothing"), "{}", output.text());

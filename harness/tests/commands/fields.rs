@@ -13,7 +13,7 @@ const QUEUE: &str = r#"{"my_clock":1,"type":"INVOKE","client":"a","op":"push","v
 
 /// Extracts the `--fields` value that an error message suggests.
 fn suggested_fields(text: &str) -> String {
-    let (_, option) = text.split_once("type `--fields ").unwrap_or_else(|| panic!("{text}"));
+    let (_, option) = text.split_once(" --fields ").unwrap_or_else(|| panic!("{text}"));
     option.split('`').next().expect("a text has a part").to_owned()
 }
 
@@ -26,7 +26,7 @@ fn pasting_the_suggested_fields_options_makes_the_file_readable() {
     let first = squall.run(&["check", path]);
     assert_eq!(exit_code(&first), 254, "{}", first.text());
     let all = suggested_fields(&first.stderr);
-    assert_eq!(all, "time=my_clock,dequeue=pop,enqueue=push");
+    assert_eq!(all, "time=my_clock,enqueue=push,dequeue=pop");
     let checked = squall.run(&["check", path, "--fields", &all]);
     assert_eq!(exit_code(&checked), 0, "{}", checked.text());
     // The suggestion also works when it is appended to an earlier option.

@@ -24,6 +24,7 @@ mod manual_files;
 mod memory;
 mod model_programs;
 mod models;
+mod pasted_commands;
 mod plans;
 mod reference;
 mod saved_runs;

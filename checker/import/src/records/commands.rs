@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 use super::cells::{cell_to_json, split_cells};
 use super::mapping::FieldMapping;
 use super::name_words::{is_listed, split_words};
-use super::proposal::guess_function;
+use super::proposal::likeliest_function;
 use super::record::{RawRecord, plain_text};
 use super::roles::FieldRole;
 
@@ -66,7 +66,7 @@ impl<'t> Command<'t> {
 /// Returns whether `text` has the name of a function, and then its usual arguments.
 pub(super) fn can_split(text: &str) -> bool {
     let Some(command) = Command::parse(text) else { return false };
-    guess_function(command.name).is_some_and(|it| command.roles(it).is_some())
+    likeliest_function(command.name).is_some_and(|it| command.roles(it).is_some())
 }
 
 /// Returns whether `text` is a whole command, and cannot be just a name such as `Get item`.
@@ -88,7 +88,7 @@ pub(super) fn with_split_command(record: &RawRecord, mapping: &FieldMapping) -> 
         return None;
     }
     let command = Command::parse(&text)?;
-    let function = mapping.canonical_function(command.name).or(guess_function(command.name))?;
+    let function = mapping.canonical_function(command.name).or(likeliest_function(command.name))?;
     let roles = command.roles(function)?;
     let mut split = RawRecord { needs_general_reader: true, ..record.clone() };
     split.fields.retain(|it| it.0 != *field);

@@ -80,7 +80,7 @@ const ROLE_WORDS: &[RoleWords] = &[
     words(
         Error,
         ANY_TYPE,
-        "error err exception exc",
+        "error err exception exc threw thrown raised",
         "class name type text msg message string str",
     ),
 ];

@@ -250,7 +250,8 @@ impl RawRecord {
         results
     }
 
-    /// Splits the arguments of a call, as in `"args":["a",1]`, if they begin with its key.
+    /// Splits the arguments of a call, as in `"args":["a",1]`, if they begin with its key or are
+    /// just the written value.
     fn with_named_arguments(&self, mapping: &FieldMapping) -> Option<RawRecord> {
         let items: Vec<&RawValue> = serde_json::from_str(self.get("args")?).ok()?;
         let field_with = |role| {
@@ -258,19 +259,24 @@ impl RawRecord {
                 |name: &str| mapping.role(name).or(FieldRole::from_field_name(name)) == Some(role);
             self.fields.iter().find(|it| has_role(&it.0))
         };
-        if mapping.keeps_operations_verbatim()
-            || mapping.role("args").is_some()
-            || field_with(FieldRole::Key).is_some()
-        {
+        if mapping.keeps_operations_verbatim() || mapping.role("args").is_some() {
             return None;
         }
         let name = unquote(&field_with(FieldRole::F)?.1);
-        let parameters =
+        let function =
             match FunctionMeaning::from_name(mapping.canonical_function(&name).unwrap_or(&name)) {
-                FunctionMeaning::Known(function) => keyed_parameters(function),
-                FunctionMeaning::Ambiguous(it) => keyed_parameters(it.name),
+                FunctionMeaning::Known(function) => function,
+                FunctionMeaning::Ambiguous(it) => it.name,
                 FunctionMeaning::Unknown => return None,
             };
+        let is_only_value = items.len() == 1
+            && matches!(function, "write" | "put" | "enqueue")
+            && field_with(FieldRole::Value).is_none();
+        let parameters = match field_with(FieldRole::Key) {
+            _ if is_only_value => &["value"],
+            Some(_) => return None,
+            None => keyed_parameters(function),
+        };
         if items.is_empty() || parameters.len() != items.len() {
             return None;
         }

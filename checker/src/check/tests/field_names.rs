@@ -137,7 +137,7 @@ fn an_unknown_field_may_mark_an_operation_as_failed() {
             (rows(codes, 1), check_and_describe(&rows(codes, 1), "").unwrap_err());
         let options = refusal.split("type ").skip(1).map(suggested_fields);
         let verdicts: Vec<Verdict> = options.map(|it| verdict_with_fields(&text, &it)).collect();
-        assert_eq!(verdicts, [Invalid, Valid, Valid, Valid, Valid], "success is first: {refusal}");
+        assert_eq!(verdicts, [Valid], "the rarer code is an unknown outcome: {refusal}");
     }
 }
 

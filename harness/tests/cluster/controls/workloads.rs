@@ -154,11 +154,7 @@ fn each_guarantee_rejects_the_flaws_that_it_forbids_and_no_others() {
         // Only a restart of the node that owns the data shows this flaw.
         let faults = if flaw == "amnesia" { "--faults kill --nodes 1" } else { "" };
         let (squall, options) = (Squall::new(), format!("--workload {workload} {faults}"));
-        let mut fields = format!("lease = '2s'\npromises.{workload} = '{guarantee}'");
-        if rows[0].0 != "si" && guarantee == "si" {
-            // Otherwise a lost commit is a violation at the levels that allow old snapshots too.
-            fields.insert_str(0, "durable = false\n");
-        }
+        let fields = format!("lease = '2s'\npromises.{workload} = '{guarantee}'");
         let run = if decides(rows, guarantee, flaw) {
             run_control(&squall, flaw, &fields, &options)
         } else {
@@ -169,12 +165,17 @@ fn each_guarantee_rejects_the_flaws_that_it_forbids_and_no_others() {
             ))
         };
         let saved = std::fs::read_to_string(squall.dir().join("results/latest/history.jsonl"));
-        let durable = saved.map_err(|_| run.text())?.replacen(r#""durable":false,"#, "", 1);
-        std::fs::write(squall.dir().join("durable.jsonl"), durable).expect("a test file");
+        let mut lenient = saved.map_err(|_| run.text())?;
+        if rows[0].0 != "si" && guarantee == "si" {
+            // Otherwise a lost commit is a violation at the levels that allow old snapshots too. The
+            // cluster file cannot say so, as the run would then not repeat its final reads.
+            lenient = lenient.replacen(r#""seed":"#, r#""durable":false,"seed":"#, 1);
+        }
+        std::fs::write(squall.dir().join("lenient.jsonl"), lenient).expect("a test file");
         let wrong = expectations(rows, flaw).into_iter().filter_map(|(guarantee, is_forbidden)| {
             let is_level = guarantee.parse::<IsolationLevel>().is_ok() && workload != "register";
             let option = if is_level || workload == "register" { "--promises" } else { "--model" };
-            let history = if is_forbidden { "durable.jsonl" } else { "latest" };
+            let history = if is_forbidden { "latest" } else { "lenient.jsonl" };
             let output = squall.run(&["check", history, option, &guarantee]);
             // A flaw that is allowed may still leave too little evidence.
             let is_right = match exit_code(&output) {

@@ -37,7 +37,7 @@ impl FieldLayout {
         let proposal = MappingProposal::from_sample(self, sample, mapping);
         let mut items = proposal.items();
         let mut problems = Vec::new();
-        let essential = self.essential_fields(&proposal);
+        let essential = self.essential_fields(&proposal, mapping);
         if !essential.is_empty() {
             problems
                 .push(format!("Squall does not know the role of {}", format_name_list(&essential)));
@@ -99,7 +99,7 @@ impl FieldLayout {
     }
 
     /// Returns the proposed fields without which the file would be misread.
-    fn essential_fields<'p>(&self, proposal: &'p MappingProposal) -> Vec<&'p str> {
+    fn essential_fields<'p>(&self, proposal: &'p MappingProposal, mapping: &FieldMapping) -> Vec<&'p str> {
         let lacks_all = |roles: &[FieldRole]| !roles.iter().any(|role| self.has_role(*role));
         let mut roles = Vec::new();
         for group in [&[F][..], &[Type], &[Time, Begin, End], &[Value, Argument, Result]] {
@@ -111,7 +111,10 @@ impl FieldLayout {
         if lacks_all(&[Process, Id]) {
             if is_paired {
                 roles.extend([Process, Id]);
-            } else if proposal.field(Process).is_some_and(is_named_like_client) {
+            } else if mapping.keeps_operations_verbatim()
+                && proposal.field(Process).is_some_and(is_named_like_client)
+            {
+                // A built-in model gives no verdict while a field has no role, but a program would.
                 roles.push(Process);
             }
         }

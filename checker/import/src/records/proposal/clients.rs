@@ -2,6 +2,7 @@
 
 use rustc_hash::FxHashMap;
 
+use super::super::field_roles::RoleProposal;
 use super::super::name_words::{is_listed, split_words};
 use super::super::roles::FieldRole::{Begin, End, F, Id, Key, Process, Time, Type};
 use super::super::synonyms::EventPhase;
@@ -34,7 +35,7 @@ pub(in super::super) fn is_named_like_client(name: &str) -> bool {
 
 impl Draft<'_> {
     pub(super) fn phase_of(&self, word: &str) -> Option<EventPhase> {
-        let is_proposed = |guess: &super::RoleProposal| {
+        let is_proposed = |guess: &RoleProposal| {
             guess.role == INVOCATION && guess.fields.iter().any(|it| it == word)
         };
         if self.proposal.guesses.iter().any(is_proposed) {
@@ -136,7 +137,7 @@ impl Draft<'_> {
             let is_named = is_named_like_client(&column.name);
             let n_pairs = self.count_pairs(&flags, Some(column));
             let is_id = !is_named && n_pairs.is_some_and(|it| it <= column.n_distinct && it > 2);
-            let fits = if has_ids { is_named } else { is_named || n_pairs.is_some() };
+            let fits = if has_ids { is_named } else { n_pairs.is_some() };
             let role = if is_id { Id } else { Process };
             fits.then_some(((n_pairs.is_some(), is_named, !is_id), (role, *column)))
         });

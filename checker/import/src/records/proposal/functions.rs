@@ -30,12 +30,16 @@ impl<'s> Draft<'s> {
             let n_commands = column.texts().filter(|it| can_split(it)).count();
             let fits = column.texts().any(is_command)
                 && 3 * n_commands >= self.table.n_rows
-                && 10 * n_commands >= 9 * column.texts().count();
+                && 4 * n_commands >= 3 * column.texts().count();
             fits.then_some(n_commands)
         };
         let column = match self.column(F) {
             Some(column) => score(column).and(Some(column)),
-            None => self.best_free(score),
+            None => {
+                // Beside a column of verbs, such a text is rather a condition.
+                let verbs = self.best_free(score_as_functions);
+                self.best_free(score).filter(|it| verbs.is_none_or(|verbs| verbs.name == it.name))
+            }
         };
         column.inspect(|it| self.assign(F, it)).is_some()
     }
@@ -221,7 +225,7 @@ pub(super) fn holds_steps(column: &Column) -> bool {
 /// Returns the share of the rows that have a verb, and then the number of different verbs.
 fn score_as_functions(column: &Column) -> Option<(f64, usize)> {
     let is_function = |text: &str| {
-        let is_data = text.contains(['{', '[', '=']) || text.starts_with('/');
+        let is_data = text.contains(['{', '[', '(', '=']) || text.starts_with('/');
         !is_data && has_verb(text) || is_transaction_control(text)
     };
     if column.n_distinct > FUNCTIONS_MAX {

@@ -30,7 +30,7 @@ pub(super) use self::statuses::likeliest_meaning;
 use self::table::{Column, SampleOperation, SampleTable};
 use self::verbs::DataType;
 pub use self::verbs::guess_function;
-pub(super) use self::verbs::has_verb;
+pub(super) use self::verbs::{has_verb, likeliest_function};
 use super::field_roles::RoleProposal;
 use super::layout::FieldLayout;
 use super::mapping::FieldMapping;

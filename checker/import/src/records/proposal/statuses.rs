@@ -4,12 +4,13 @@ use std::cmp::Reverse;
 
 use squall_history::event::EventType;
 
-use super::super::result_words::{looks_like_absence, option_word, says_refusal};
+use super::super::result_words::{looks_like_absence, looks_like_failure, option_word, says_refusal};
 use super::super::roles::FieldRole::{self, Outcome, Type};
 use super::super::roles::normalize_name;
 use super::super::synonyms::{EventPhase, parse_flag};
 use super::Draft;
 use super::table::Column;
+use super::verbs::DataType;
 
 /// The column may have one word for each of gRPC's codes.
 const WORDS_MAX: usize = 17;
@@ -92,13 +93,18 @@ impl<'s> Draft<'s> {
             matches!(self.phase_of(it.0), Some(Returned | Completed(EventType::Ok)))
         });
         words.retain(|it| self.phase_of(it.0).is_none());
+        // Other rows, such as a header, are no events.
+        if role == Type {
+            let rows = Vec::from_iter(self.operations.iter().filter_map(|it| it.last_row));
+            words.retain(|it| rows.iter().any(|row| column.cell(*row) == Some(it.0)));
+        }
         for (word, _) in words.into_iter().take(WORDS_MAX) {
             let is_flag_of_commits = column.has_word("committed applied");
             let meaning = match likeliest_meaning(word, self.mapping.keeps_operations_verbatim()) {
                 _ if is_flag_of_commits && parse_flag(word) == Some(false) => FAILURE,
                 UNKNOWN if !has_success && !says_failure(word) => SUCCESS,
                 // Only an update of a register can have a condition.
-                MISMATCH if self.data_type != Some(super::DataType::Register) => FAILURE,
+                MISMATCH if self.data_type != Some(DataType::Register) => FAILURE,
                 meaning => meaning,
             };
             has_success |= meaning == SUCCESS;
@@ -113,5 +119,5 @@ impl<'s> Draft<'s> {
 }
 
 fn says_failure(word: &str) -> bool {
-    super::super::result_words::looks_like_failure(&format!("\"{word}\""))
+    looks_like_failure(&format!("\"{word}\""))
 }

@@ -84,17 +84,25 @@ impl DataType {
     }
 }
 
+/// Returns the function that `name` stands for in the first data type that has one.
+pub(in super::super) fn likeliest_function(name: &str) -> Option<&'static str> {
+    match FunctionMeaning::from_name(name) {
+        FunctionMeaning::Known(function) => Some(function),
+        _ => DataType::ALL.into_iter().find_map(|it| it.function_for(name)),
+    }
+}
+
 /// Returns whether `name` could be a function of some data type.
 pub(in super::super) fn has_verb(name: &str) -> bool {
-    guess_function(name).is_some()
+    likeliest_function(name).is_some()
         || matches!(FunctionMeaning::from_name(name), FunctionMeaning::Ambiguous(_))
 }
 
 /// Returns the function that an unknown name probably stands for. One that names two functions, such
-/// as `getAndSet`, is neither of them.
+/// as `getAndSet`, is neither of them, and an everyday verb such as `push` could be anything.
 pub fn guess_function(name: &str) -> Option<&'static str> {
     match FunctionMeaning::from_name(name) {
-        FunctionMeaning::Known(function) => Some(function),
-        _ => DataType::ALL.into_iter().find_map(|it| it.function_for(name)),
+        FunctionMeaning::Ambiguous(_) => Register.function_for(name),
+        _ => likeliest_function(name),
     }
 }
