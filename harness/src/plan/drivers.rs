@@ -6,8 +6,6 @@ use squall_checker::history::driver_events::DriverCommand;
 use squall_workloads::Options;
 
 use super::{RunPlan, RunWorkload};
-use crate::stores::SystemPlan;
-use crate::stores::cluster_file::DriverTable;
 
 /// The workload of a cluster file that has drivers but no client. It has no settings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -21,18 +19,6 @@ pub struct DriverWorkloadPlan {
 impl Default for DriverWorkloadPlan {
     fn default() -> DriverWorkloadPlan {
         DriverWorkloadPlan { load: Options { clients: 0, keys_at_once: 0, ..Options::default() } }
-    }
-}
-
-impl SystemPlan {
-    /// Returns the `[driver]` table of the cluster file, if there is one.
-    pub(crate) fn driver(&self) -> Option<&DriverTable> {
-        self.file()?.cluster.driver()
-    }
-
-    /// Returns false if only drivers send requests, so that Squall sees none of them.
-    pub(crate) fn has_client(&self) -> bool {
-        self.file().is_none_or(|file| file.cluster.has_client())
     }
 }
 

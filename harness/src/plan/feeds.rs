@@ -34,10 +34,7 @@ pub(crate) fn resolve_workload_and_feeds<'a>(
     if name == FEED_WORKLOAD.name {
         return ("register", feeds.unwrap_or(FEEDS_DEFAULT));
     }
-    let declares = system.file().is_some_and(|settings| {
-        settings.cluster.promises.has_change_feed_entry()
-            && !settings.cluster.describes_existing_cluster()
-    });
+    let declares = system.spec().change_feeds.is_promised;
     let has_feeds = declares && (is_default_workload || name == MIXED);
     (name, feeds.unwrap_or(if has_feeds { FEEDS_DEFAULT } else { 0 }))
 }
@@ -45,10 +42,7 @@ pub(crate) fn resolve_workload_and_feeds<'a>(
 /// Returns how change feeds may deviate from exactly-once delivery, according to the cluster file.
 /// Returns `None` if they may not, or if the plan has no feeds.
 pub(super) fn feed_deviations(plan: &RunPlan) -> Option<String> {
-    let settings = plan.system.file()?;
-    let guarantee = settings.cluster.current_guarantee(FEED_WORKLOAD.name);
-    let disclaimers = guarantee.feed_relaxations().filter(|_| plan.feeds > 0)?;
-    Some(disclaimers.into())
+    if plan.feeds > 0 { plan.system.spec().change_feeds.relaxations } else { None }
 }
 
 /// Checks that the system supports the plan's number of change feeds.
@@ -62,19 +56,5 @@ pub(super) fn validate_feeds(plan: &RunPlan) -> Result<(), String> {
     if plan.feeds > FEEDS_MAX {
         return Err(format!("`feeds` is {}, but the maximum is {FEEDS_MAX}", plan.feeds));
     }
-    match plan.system.file() {
-        Some(file) if file.cluster.describes_existing_cluster() => {
-            return Err(
-                "change feeds need a cluster that Squall starts; this one is already running"
-                    .into(),
-            );
-        }
-        Some(file) if file.cluster.feed_command().is_some() => return Ok(()),
-        _ => {}
-    }
-    Err(format!(
-        "`{}` does not support change feeds, which need a cluster file with a client program \
-         (`client` or `feed_client`); `squall init etcd` creates an example",
-        plan.system.name()
-    ))
+    plan.system.spec().change_feeds.availability
 }

@@ -1,19 +1,14 @@
 //! Decides which fault kinds a system supports, and which it does not claim to tolerate.
 
-use squall_nemeses::{Capability, DeploymentFeatures, FaultInfo, FaultMechanism};
+use squall_nemeses::{DeploymentFeatures, FaultInfo, FaultMechanism};
 
 use super::{fault_info, is_rounds};
 use crate::stores::SystemPlan;
 use crate::stores::cluster_file::HOST_FAULTS;
 
 impl SystemPlan {
-    /// Returns whether a cluster file's commands carry out the built-in fault `kind`.
-    pub(crate) fn has_host_fault(&self, kind: &str) -> bool {
-        self.file().is_some_and(|file| file.cluster.has_host_fault(kind))
-    }
-
     pub(crate) fn has_host_faults(&self) -> bool {
-        HOST_FAULTS.iter().any(|kind| self.has_host_fault(kind))
+        HOST_FAULTS.iter().any(|kind| self.own_faults().carries_out(kind))
     }
 }
 
@@ -69,7 +64,7 @@ pub(crate) fn unsupported_reason(
     deployment: DeploymentFeatures<'_>,
 ) -> Option<String> {
     if info.mechanism == FaultMechanism::Commands {
-        let is_own = system.file().is_some_and(|it| it.cluster.has_custom_fault(info.name));
+        let is_own = system.own_faults().defines(info.name);
         return (!is_own).then(|| {
             format!(
                 "this is a custom fault, and {} has no `[fault.NAME]` table that defines it",
@@ -77,8 +72,7 @@ pub(crate) fn unsupported_reason(
             )
         });
     }
-    let is_existing = system.file().is_some_and(|it| it.cluster.describes_existing_cluster());
-    if is_existing && !system.has_host_fault(info.name) {
+    if system.is_existing_cluster() && !system.own_faults().carries_out(info.name) {
         if is_rounds(info) {
             return Some(
                 "rounds need nodes that Squall starts, and this cluster is running".into(),
@@ -96,28 +90,15 @@ pub(crate) fn unsupported_reason(
         ));
     }
     let capabilities = system.capabilities();
-    let missing: Vec<String> = info
-        .needs
-        .iter()
-        .filter(|need| !capabilities.contains(need))
-        .map(ToString::to_string)
-        .collect();
+    let missing =
+        Vec::from_iter(info.needs.iter().copied().filter(|it| !capabilities.contains(it)));
     if !missing.is_empty() {
-        let lacks = |need| info.needs.contains(&need) && !capabilities.contains(&need);
-        let field = match system.file().is_some() {
-            false => "",
-            true if lacks(Capability::Transfer) => {
-                "; no field of a cluster file enables this fault"
-            }
-            true if lacks(Capability::Membership) || lacks(Capability::Grow) => {
-                "; set `members`, `join`, `leave` and `leader` in the cluster file"
-            }
-            true if lacks(Capability::Leader) => {
-                "; set `leader` in the cluster file so that Squall can find the leader"
-            }
-            true => "",
-        };
-        return Some(format!("{} cannot {}{field}", system.name(), missing.join(" or ")));
+        let abilities = Vec::from_iter(missing.iter().map(ToString::to_string));
+        let reason = format!("{} cannot {}", system.name(), abilities.join(" or "));
+        return Some(match system.advise_on_capabilities(&missing) {
+            Some(advice) => format!("{reason}; {advice}"),
+            None => reason,
+        });
     }
     if let Some(why) = info.unsupported_reason(deployment) {
         return Some(why);

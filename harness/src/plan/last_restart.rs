@@ -90,9 +90,10 @@ impl RunPlan {
     fn can_repeat_final_reads(&self) -> bool {
         let parts = self.workload.component_workloads().into_iter();
         let mut objects = parts.filter_map(|part| part.object_kind_for_final_reads());
+        let store = self.system.spec();
         objects.any(|it| matches!(it, ObjectKind::Keys | ObjectKind::Accounts))
-            && self.system.file().is_some()
-            && !self.system.spec().is_existing_cluster
+            && store.may_hide_lost_writes
+            && !store.is_existing_cluster
     }
 
     pub(super) fn validate_last_restart(&self) -> Result<(), String> {

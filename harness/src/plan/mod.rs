@@ -579,12 +579,10 @@ impl RunPlan {
     pub(crate) fn faults_outside_fault_model(&self) -> Vec<&str> {
         // A system that relies on a journalling file system gives no guarantees under strict POSIX
         // rules. A cluster file that claims to survive power failures must declare that reliance.
-        let claims_any_rules = self.system.file().is_some_and(|it| {
-            it.cluster.claims_to_survive("power") && it.cluster.disk_rules.is_none()
-        });
+        let store = self.system.spec();
         let is_too_strict = self.disk_rules == DurabilityRules::PosixStrict
-            && !claims_any_rules
-            && self.system.spec().disk_rules != DurabilityRules::PosixStrict;
+            && !store.claims_any_disk_rules
+            && store.disk_rules != DurabilityRules::PosixStrict;
         let is_outside = |info: &FaultInfo| {
             let disclaims = kinds::disclaimer(info, &self.system).is_some();
             info.is_outside_fault_model()

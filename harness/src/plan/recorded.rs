@@ -52,11 +52,6 @@ impl RecordedPlan {
         self.system.as_ref()?.file()
     }
 
-    /// Returns whether the run tested the built-in definition of etcd.
-    pub(crate) fn has_built_in_etcd(&self) -> bool {
-        matches!(self.system, Some(SystemPlan::Etcd(_)))
-    }
-
     /// Returns the whole plan.
     ///
     /// # Errors

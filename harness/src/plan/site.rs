@@ -85,10 +85,7 @@ impl RunPlan {
                 service.name
             ));
         }
-        if self.balancer
-            && let Some(file) = self.system.file()
-            && !file.cluster.ports_by_node().is_empty()
-        {
+        if self.balancer && !self.system.node_setup().localhost_ports.is_empty() {
             return Err("`balancer` cannot be used with `localhost_ports`; remove `--lb`".into());
         }
         if let Some(topology) = &self.topology {

@@ -64,8 +64,7 @@ impl RunPlan {
         let services = self.system.services();
         // The relay tells whether the store has answered a driver.
         let has_drivers = self.system.driver().is_some();
-        let localhost_ports =
-            self.system.file().map(|file| file.cluster.ports_by_node()).unwrap_or_default();
+        let localhost_ports = self.system.node_setup().localhost_ports;
         RelayConfig {
             nodes: self.node_names(),
             others: services

@@ -345,16 +345,11 @@ impl RunWorkload {
         if let RunWorkload::Mixed(mixed) = self {
             return mixed.workloads().try_for_each(|part| part.check_supported_by(system));
         }
-        let (name, workload) = (system.name(), self.name());
-        if let Some(file) = system.file() {
-            let support = file.cluster.check_protocol_has(workload);
-            support.map_err(|why| format!("cannot run the workload `{workload}`: {why}"))?;
-        }
-        if self.sql_shape().is_some() && system.file().is_none() {
-            return Err(format!(
-                "`{name}` has no SQL; the workload `sql` needs a cluster file or a URL, such as \
-                 that of `squall init postgres`"
-            ));
+        let workload = self.name();
+        let support = system.check_protocol_has(workload);
+        support.map_err(|why| format!("cannot run the workload `{workload}`: {why}"))?;
+        if self.sql_shape().is_some() {
+            system.spec().sql?;
         }
         if self.transaction_workload_kind().is_some_and(TransactionWorkloadKind::is_single_op) {
             let support = system.spec().queues_and_locks;
@@ -368,16 +363,7 @@ impl RunWorkload {
         let supported = system.spec().operations;
         match self.client_functions().into_iter().find(|f| !supported.contains(f)) {
             None => Ok(()),
-            Some(ClientFunction::Cas) if system.file().is_some() => Err(format!(
-                "`--cas` needs a client program (`client`) or a `cas` request, and \
-                 `{name}` has neither"
-            )),
-            Some(_) if system.file().is_some() => Err(format!(
-                "the workload `{workload}` needs a client program (`client`), because a table \
-                 of requests supports only registers"
-            )),
-            Some(ClientFunction::Cas) => Err(format!("`{name}` does not support compare-and-set")),
-            Some(_) => Err(format!("`{name}` does not support the workload `{workload}`")),
+            Some(function) => Err(system.explain_missing_operation(function, workload)),
         }
     }
 }

@@ -103,7 +103,7 @@ impl ReportEvidence {
             losses,
             power_disclaimer: plan
                 .as_ref()
-                .and_then(|it| it.cluster_file()?.cluster.line_that_disclaims_power()),
+                .and_then(|it| it.system.as_ref()?.spec().power_disclaimer),
             refusals,
             ignored_fields: Vec::new(),
             client_hints: client_limit_hints(history, timeline),

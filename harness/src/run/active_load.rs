@@ -81,12 +81,12 @@ impl ClusterRun {
         background.extend(
             self.started().and_then(|it| health::spawn_health_checks(cluster, &it.network)),
         );
-        let is_cluster_file = pool.plan.system.file().is_some();
+        let has_metrics = pool.plan.system.spec().has_metrics;
         Ok(ActiveLoad {
             run: self,
             began: clients.began,
             service: ServiceWatch::start(pool, (cluster.system(), &serving), &activity),
-            metrics: MetricsCollector::start(Arc::clone(cluster), is_cluster_file),
+            metrics: MetricsCollector::start(Arc::clone(cluster), has_metrics),
             clients: Some(clients),
             keys_of_steps: Mutex::default(),
             activity,

@@ -213,11 +213,11 @@ impl CheckpointReader<'_> {
     async fn settle(&self) -> Result<u64> {
         // Keys that nobody serves would use up their time again in every round.
         let n_thorough = if self.limits.is_in_time { THOROUGH_ROUNDS } else { 1 };
-        let is_cluster_file = self.run.pool.plan.system.file().is_some();
+        let may_hide_losses = self.run.pool.plan.system.spec().may_hide_lost_writes;
         let mut deadline: Option<Instant> = None;
         let mut pause = PAUSE_MIN;
         for round in 0.. {
-            let is_thorough = is_cluster_file && round < n_thorough;
+            let is_thorough = may_hide_losses && round < n_thorough;
             // Replicas need not agree in the middle of a run, so a stage waits long only for lost keys.
             let select = if self.is_stage() && !is_thorough { lost_keys } else { unsettled_keys };
             let keys = self.audit(select, is_thorough).await?;
@@ -243,7 +243,7 @@ impl CheckpointReader<'_> {
         if !self.is_stage() {
             return Ok(0);
         }
-        Ok(self.audit(lost_keys, is_cluster_file).await?.len() as u64)
+        Ok(self.audit(lost_keys, may_hide_losses).await?.len() as u64)
     }
 
     async fn read_at_every_node(&self, keys: &BTreeSet<Arc<str>>) {

@@ -88,7 +88,7 @@ impl ClientPool {
             history.record(event);
         }
         plan.upgrade.iter().for_each(|_| history.track_written_keys());
-        if plan.system.file().is_some() {
+        if plan.system.spec().may_guess_responses {
             history.track_responses();
         }
         super::stop_run_on_failure(failure, switch.clone(), RunStopReason::RecordingFailed);

@@ -38,13 +38,7 @@ pub(super) fn build_header(
         header.upgrade = Some(codec::to_value(&upgrade));
     }
     header.recovery_bound_ms = Some(plan.timing.recovery_bound_ms);
-    if let Some(file) = plan.system.file() {
-        header.every_node_serves = file.cluster.every_node_serves;
-        header.accepts_writes_again = plan.system.promises_writes_again();
-        header.replicas_converge = file.cluster.replicas_converge;
-        header.feed_filters = file.cluster.feed_filters;
-        header.durable = file.cluster.durable;
-    }
+    plan.system.describe_recovery(&mut header);
     if plan.system.has_roles() {
         header.roles = plan.system.roles().iter().map(describe_role).collect();
     }

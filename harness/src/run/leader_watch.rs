@@ -34,7 +34,7 @@ impl LeaderWatch {
         }
         let takes_over_ms =
             plan.system.spec().recovery_times.map(|it| it.failover_ms).filter(|ms| *ms > 0);
-        let described = plan.system.file().is_some();
+        let described = plan.system.spec().is_managed_by_commands;
         history.record(HarnessEvent::LeaderWatch { takes_over_ms, described });
         let mut tasks = JoinSet::new();
         let roles = plan.system.roles();

@@ -25,8 +25,7 @@ const EPHEMERAL_PORTS: RangeInclusive<u16> = 32_768..=60_999;
 
 /// Sets up the sandbox's network. Without the sandbox, the relay forwards the ports.
 pub(super) fn forward(network: &SandboxNetwork, plan: &RunPlan) -> Result<()> {
-    let Some(file) = plan.system.file() else { return Ok(()) };
-    let by_node = file.cluster.ports_by_node();
+    let by_node = plan.system.node_setup().localhost_ports;
     if by_node.is_empty() || runtime_dir::is_in_unconfined_run() {
         return Ok(());
     }

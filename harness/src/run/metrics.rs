@@ -26,12 +26,11 @@ pub(super) struct MetricsCollector {
 }
 
 impl MetricsCollector {
-    /// The nodes of a cluster file have no metrics, and polls would fill the accept queue of a paused one.
-    pub(super) fn start(cluster: Arc<NodeCluster>, is_cluster_file: bool) -> MetricsCollector {
+    pub(super) fn start(cluster: Arc<NodeCluster>, has_metrics: bool) -> MetricsCollector {
         let metrics: Arc<Mutex<MetricsByNode>> = Arc::default();
         let into = Arc::clone(&metrics);
         let collector = tasks::spawn(async move {
-            if is_cluster_file {
+            if !has_metrics {
                 return;
             }
             loop {

@@ -258,7 +258,7 @@ async fn execute_and_record(
         RunStopReason::HarnessError,
     );
     let pool = ClientPool::start(plan, &recorder, (stop_signal, alarm))?;
-    if pool.plan.system.file().is_some() {
+    if pool.plan.system.spec().may_send_assertions {
         cluster.collect_assertions(&pool.assertions, pool.plan.seed)?;
     }
     let started = StartedCluster {
@@ -295,23 +295,20 @@ fn configure_cluster(
 ) -> Result<()> {
     cluster.set_roles(plan.system.roles());
     cluster.set_services(plan.system.services());
-    if let Some(file) = plan.system.file() {
-        cluster.localhost_ports.get_or_init(|| file.cluster.ports_by_node());
-        if file.cluster.first_run.is_some() {
-            cluster.has_joiners.get_or_init(|| ());
-        }
+    let setup = plan.system.node_setup();
+    cluster.localhost_ports.get_or_init(|| setup.localhost_ports);
+    if setup.has_joiners {
+        cluster.has_joiners.get_or_init(|| ());
     }
     if let Some(upgrade) = RollingUpgrade::from_run_dir(run_dir)? {
         cluster.set_versions(upgrade.initial_node_versions(plan)?);
     }
-    if let Some(settings) = plan.system.file()
-        && let Some(log) = &settings.cluster.log
-    {
+    if let Some(log) = &setup.log {
         let rules = log
             .compile_rules()
             .map_err(|why| anyhow!(why))
             .context("cannot read the `[log]` table of the cluster file")?;
-        cluster.scan_logs(rules, settings.cluster.setup.is_none(), alarm);
+        cluster.scan_logs(rules, !setup.has_setup_command, alarm);
     }
     Ok(())
 }

@@ -95,9 +95,7 @@ impl ClusterRun {
 
     /// Makes all that the set-up has written durable, if the plan says so.
     async fn flush_after_setup(&self) -> Result<(), RunStopReason> {
-        if let Some(settings) = self.pool.plan.system.file()
-            && settings.cluster.usual.flush_after_setup
-        {
+        if self.pool.plan.system.node_setup().flushes_after_setup {
             let cluster = Arc::clone(&self.cluster);
             let flushed = tasks::run_blocking(move || cluster.flush_disks());
             let flushed = self.pool.await_unless_run_stops(flushed).await?;
@@ -213,8 +211,9 @@ impl ClusterRun {
 
     /// Waits for `setup_complete`, if the cluster file says that a service sends it.
     async fn wait_for_setup_signal(&self) -> anyhow::Result<()> {
-        let Some(file) = self.pool.plan.system.file() else { return Ok(()) };
-        let Some(timeout) = file.cluster.setup_signal_timeout() else { return Ok(()) };
+        let Some(timeout) = self.pool.plan.system.node_setup().setup_signal_timeout else {
+            return Ok(());
+        };
         let signal = async {
             let sent = || self.pool.assertions.wait_for_setup_complete();
             if tokio::time::timeout(SIGNAL_NOTICE, sent()).await.is_err() {

@@ -152,6 +152,7 @@ impl SystemSettings for EtcdSettings {
                 needs_clock_faults: false,
             }),
             // etcd relies on journalling, as it does not fsync the parent of its data directory.
+            has_release_numbers: true,
             disk_rules: DurabilityRules::Ext4Ordered,
             allows_append_trigger: false,
             elects_slowly: true,

@@ -20,6 +20,7 @@ pub(crate) mod quorum;
 pub(crate) mod quorum_extras;
 pub(crate) mod raft;
 pub(crate) mod recovery_times;
+mod refusals;
 pub(crate) mod roles;
 mod settings;
 pub(crate) mod spec;
@@ -52,7 +53,7 @@ use self::capabilities::Lacking;
 pub(crate) use self::capabilities::{
     ClientSetup, Leadership, Membership, NodeCertificates, NodeHosting, NodeInspection,
 };
-pub(crate) use self::settings::{StoreProgram, SystemPlan, SystemSettings};
+pub(crate) use self::settings::{OwnFaults, StoreProgram, SystemPlan, SystemSettings};
 use crate::host::download::is_executable;
 use crate::host::sandbox::launch::NodeCommandLine;
 use crate::stores::client::StoreClient;

@@ -1,5 +1,7 @@
 //! Describes the roles of a cluster's nodes, and the programs that run on them.
 
+use std::path::Path;
+
 use super::SystemPlan;
 use super::recovery_times::StoreRecoveryTimes;
 
@@ -41,6 +43,14 @@ impl NodeRole {
 }
 
 impl SystemPlan {
+    /// Returns the roles whose nodes run `program`, or all if none names it.
+    pub(crate) fn roles_that_run(&self, program: &Path) -> Vec<NodeRole> {
+        let names = self.file().map(|it| it.cluster.roles_that_run(program)).unwrap_or_default();
+        let mut roles = self.roles();
+        roles.retain(|role| names.is_empty() || names.contains(&role.name));
+        roles
+    }
+
     /// Returns the roles in the order of their nodes. There is at least one.
     pub(crate) fn roles(&self) -> Vec<NodeRole> {
         match self {

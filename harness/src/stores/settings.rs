@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 use squall_checker::history::mark::{HistoryHeader, ReadResults, WorkloadSettings};
 use squall_nemeses::{Capability, FaultInfo};
 
-use super::cluster_file::ClusterFileSettings;
+use super::capabilities::Lacking;
+use super::cluster_file::{ClusterFileSettings, DriverTable};
 use super::program::{self, TestedProgram};
-use super::spec::{DURABILITY_AND_CLOCK_KINDS, StoreSpec, WorkloadPromise};
+use super::spec::{DURABILITY_AND_CLOCK_KINDS, NodeSetup, StoreSpec, WorkloadPromise};
 use super::{System, cluster_file, etcd, quorum, raft};
 
 /// The program that a store's nodes run.
@@ -44,6 +45,36 @@ pub(crate) trait StoreProgram {
     }
 }
 
+/// The faults that a store injects with commands of its own. Each default is the answer of one that has
+/// none.
+pub(crate) trait OwnFaults {
+    fn names(&self) -> Vec<&str> {
+        Vec::new()
+    }
+
+    /// Returns whether `kind` is a custom fault of this store.
+    fn defines(&self, _kind: &str) -> bool {
+        false
+    }
+
+    /// Returns whether its commands carry out the built-in fault `kind`.
+    fn carries_out(&self, _kind: &str) -> bool {
+        false
+    }
+
+    /// Returns whether `kind` is over once its command has ended.
+    fn is_instantaneous(&self, _kind: &str) -> bool {
+        false
+    }
+
+    /// Returns whether the store lists `kind` as a fault that it does not tolerate.
+    fn disclaims(&self, _kind: &str) -> bool {
+        false
+    }
+}
+
+impl OwnFaults for Lacking {}
+
 /// The settings of a system under test. A new system implements this trait and adds a variant to
 /// [`SystemPlan`].
 pub(crate) trait SystemSettings: StoreProgram {
@@ -62,6 +93,14 @@ pub(crate) trait SystemSettings: StoreProgram {
     fn validate(&self) -> Result<(), String>;
 
     fn spec(&self) -> StoreSpec;
+
+    fn node_setup(&self) -> NodeSetup {
+        NodeSetup::default()
+    }
+
+    fn own_faults(&self) -> &dyn OwnFaults {
+        &Lacking
+    }
 
     /// Returns the features that faults rely on, whatever the host machine. Planning asks this for each
     /// fault, for which the whole description would take too long.
@@ -133,7 +172,26 @@ impl SystemPlan {
         self.settings().capabilities()
     }
 
-    /// Returns the cluster file, for what only its commands, tables and directory can do.
+    pub(crate) fn node_setup(&self) -> NodeSetup {
+        self.settings().node_setup()
+    }
+
+    pub(crate) fn own_faults(&self) -> &dyn OwnFaults {
+        self.settings().own_faults()
+    }
+
+    /// Returns the commands that send requests of their own, if the store has any.
+    pub(crate) fn driver(&self) -> Option<&DriverTable> {
+        self.file()?.cluster.driver()
+    }
+
+    /// Returns false if only drivers send requests, so that Squall sees none of them.
+    pub(crate) fn has_client(&self) -> bool {
+        self.file().is_none_or(|file| file.cluster.has_client())
+    }
+
+    /// Returns the user's file, for code that locates, changes, packs or shows it, or that runs its
+    /// commands. A decision about the store belongs in [`StoreSpec`].
     pub(crate) fn file(&self) -> Option<&ClusterFileSettings> {
         match self {
             SystemPlan::ClusterFile(file) => Some(file),
@@ -180,6 +238,16 @@ impl SystemPlan {
         self.settings().port()
     }
 
+    /// Returns [`StoreSpec::is_existing_cluster`] quickly, because planning asks for each fault.
+    pub(crate) fn is_existing_cluster(&self) -> bool {
+        self.file().is_some_and(|file| file.cluster.describes_existing_cluster())
+    }
+
+    /// Returns the statements with which each SQL session begins, if the store has SQL.
+    pub(crate) fn sql_session_statements(&self) -> Option<Vec<String>> {
+        self.file()?.cluster.sql_session_statements()
+    }
+
     /// Returns whether any node runs from a container image.
     pub(crate) fn has_image(&self) -> bool {
         matches!(self, SystemPlan::ClusterFile(settings) if !settings.cluster.images().is_empty())
@@ -212,6 +280,16 @@ impl SystemPlan {
             header.settings.reads = Some(ReadResults::Sets);
         }
         header.settings.writes_replace = spec.writes_supersede_siblings;
+    }
+
+    /// Adds what the system promises after its faults to a history's header.
+    pub(crate) fn describe_recovery(&self, header: &mut HistoryHeader) {
+        let Some(file) = self.file() else { return };
+        header.every_node_serves = file.cluster.every_node_serves;
+        header.accepts_writes_again = self.promises_writes_again();
+        header.replicas_converge = file.cluster.replicas_converge;
+        header.feed_filters = file.cluster.feed_filters;
+        header.durable = file.cluster.durable;
     }
 
     /// Builds the system for a network without added latency.

@@ -1,6 +1,9 @@
 //! The plain description of a store, which follows from its settings. Planning, runs and reports decide
 //! from it, and not from the kind of store.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use squall_checker::history::mark::WorkloadSettings;
 use squall_checker::model::RegisterGuarantees;
 use squall_nemeses::FaultInfo;
@@ -8,7 +11,8 @@ use squall_nemeses::disk::DurabilityRules;
 use squall_workloads::ClientFunction;
 
 use super::client::NodeBinding;
-use super::cluster_file::OptionalOperation;
+use super::cluster_file::upgrade_table::UpgradeTable;
+use super::cluster_file::{LogSection, OptionalOperation};
 use super::quorum::QuorumSettings;
 use super::recovery_times::StoreRecoveryTimes;
 use crate::support::server_url::WireProtocol;
@@ -21,9 +25,22 @@ pub(crate) const DURABILITY_AND_CLOCK_KINDS: [&str; 5] =
 pub(crate) struct StoreSpec {
     /// Whether the nodes are Squall's own program.
     pub(crate) is_built_in: bool,
+    /// Whether its version is known to be a number such as `3.5.0`, and not any text.
+    pub(crate) has_release_numbers: bool,
     /// Whether the cluster is already running, so that Squall starts no nodes.
     pub(crate) is_existing_cluster: bool,
     pub(crate) replication: StoreReplication,
+    /// Whether commands, and no client of Squall's, find the leader and change the members.
+    pub(crate) is_managed_by_commands: bool,
+    /// Whether it has commands that change its members, which a run should then test.
+    pub(crate) has_member_commands: bool,
+    /// Whether a node's status has metrics. Needless polls would fill the accept queue of a paused one.
+    pub(crate) has_metrics: bool,
+    /// Whether the nodes' output may have assertions.
+    pub(crate) may_send_assertions: bool,
+    /// Whether a node may serve data that it has not stored, or that others lack, without a trace of
+    /// that. A run then ends with a restart, and reads each doubtful key at every node.
+    pub(crate) may_hide_lost_writes: bool,
 
     /// The protocol, if one of Squall's clients for servers is used.
     pub(crate) protocol: Option<WireProtocol>,
@@ -37,6 +54,13 @@ pub(crate) struct StoreSpec {
     /// The error says why the clients support none.
     pub(crate) transactions: Result<(), String>,
     pub(crate) queues_and_locks: Result<(), String>,
+    pub(crate) sql: Result<(), String>,
+    pub(crate) change_feeds: ChangeFeedSupport,
+    /// Whether the store names the workload that its runs have by default.
+    pub(crate) has_default_workload: bool,
+    /// Whether the clients may have to guess what a response means.
+    pub(crate) may_guess_responses: bool,
+    pub(crate) starts_process_for_each_request: bool,
     pub(crate) supports_deletes: bool,
     /// Whether a compare-and-set can expect that the key has no value.
     pub(crate) supports_cas_on_absent_keys: bool,
@@ -64,14 +88,52 @@ pub(crate) struct StoreSpec {
     pub(crate) user_defined_fault_kinds: Vec<&'static FaultInfo>,
     /// Which file system operations the store assumes to survive a power failure.
     pub(crate) disk_rules: DurabilityRules,
+    /// Whether it claims to survive a power failure under any rules.
+    pub(crate) claims_any_disk_rules: bool,
+    /// The faults that it claims to survive, if it has to list them.
+    pub(crate) survives: Option<Vec<String>>,
+    /// The line that would take power failures out of its runs.
+    pub(crate) power_disclaimer: Option<String>,
+    pub(crate) upgrade_limits: UpgradeTable,
     /// Whether a fault can wait for a node to append to its log.
     pub(crate) allows_append_trigger: bool,
     /// Whether an election often outlasts a partition of `storm`.
     pub(crate) elects_slowly: bool,
+    /// Whether fixed times for its start and its recovery are known to suffice. If not, runs wait.
+    pub(crate) has_known_pace: bool,
     /// The restart and failover times, if they have been measured.
     pub(crate) recovery_times: Option<StoreRecoveryTimes>,
     /// The time to settle after a fault, on a network without latency.
     pub(crate) settle_ms: u64,
+}
+
+/// What a store offers as change feeds.
+#[derive(Debug, Clone)]
+pub(crate) struct ChangeFeedSupport {
+    /// The error says why it has none.
+    pub(crate) availability: Result<(), String>,
+    /// Whether it promises something about them, so that default runs have some.
+    pub(crate) is_promised: bool,
+    /// How they may deviate from the strictest guarantee.
+    pub(crate) relaxations: Option<String>,
+}
+
+/// What a run must prepare or wait for when it starts a store's nodes.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct NodeSetup {
+    /// The ports of 127.0.0.1 that lead to each node.
+    pub(crate) localhost_ports: BTreeMap<String, Vec<u16>>,
+    /// Whether the other nodes join the first one.
+    pub(crate) has_joiners: bool,
+    /// Whether a new member is started before it is added.
+    pub(crate) starts_before_join: bool,
+    /// The rules for the nodes' output.
+    pub(crate) log: Option<LogSection>,
+    pub(crate) has_setup_command: bool,
+    /// How long a service may take to send `setup_complete`, if one does.
+    pub(crate) setup_signal_timeout: Option<Duration>,
+    /// Whether all that the set-up has written is made durable.
+    pub(crate) flushes_after_setup: bool,
 }
 
 /// How a store keeps its replicas consistent.
@@ -121,8 +183,14 @@ impl StoreSpec {
     pub(super) fn for_registers(name: &str) -> StoreSpec {
         StoreSpec {
             is_built_in: false,
+            has_release_numbers: false,
             is_existing_cluster: false,
             replication: StoreReplication::Unknown,
+            is_managed_by_commands: false,
+            has_member_commands: false,
+            has_metrics: true,
+            may_send_assertions: false,
+            may_hide_lost_writes: false,
             protocol: None,
             operations: &[ClientFunction::Read, ClientFunction::Write],
             declared_operations: Vec::new(),
@@ -132,6 +200,21 @@ impl StoreSpec {
                 "the built-in client for `{name}` does not support this workload; use a cluster file \
                  with a client program"
             )),
+            sql: Err(format!(
+                "`{name}` has no SQL; the workload `sql` needs a cluster file or a URL, such as \
+                 that of `squall init postgres`"
+            )),
+            change_feeds: ChangeFeedSupport {
+                availability: Err(format!(
+                    "`{name}` does not support change feeds, which need a cluster file with a client \
+                     program (`client` or `feed_client`); `squall init etcd` creates an example"
+                )),
+                is_promised: false,
+                relaxations: None,
+            },
+            has_default_workload: false,
+            may_guess_responses: false,
+            starts_process_for_each_request: false,
             supports_deletes: false,
             supports_cas_on_absent_keys: true,
             padding: ValuePadding::Never,
@@ -146,7 +229,12 @@ impl StoreSpec {
             stale_reads: None,
             user_defined_fault_kinds: Vec::new(),
             disk_rules: DurabilityRules::PosixStrict,
+            claims_any_disk_rules: false,
+            survives: None,
+            power_disclaimer: None,
+            upgrade_limits: UpgradeTable::default(),
             allows_append_trigger: true,
+            has_known_pace: true,
             elects_slowly: false,
             recovery_times: None,
             settle_ms: 1_150,

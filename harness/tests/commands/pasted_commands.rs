@@ -92,7 +92,8 @@ fn one_pasted_command_gives_the_true_verdict() {
             fs::write(squall.dir().join("history.log"), text.replace('@', filling)).unwrap();
             let first = squall.run(&["check", "history.log"]);
             let command = if exit_code(&first) > 1 { proposed_command(&first) } else { None };
-            let second = command.map(|it| squall.run(&Vec::from_iter(it.iter().map(String::as_str))));
+            let second =
+                command.map(|it| squall.run(&Vec::from_iter(it.iter().map(String::as_str))));
             let last = second.as_ref().unwrap_or(&first);
             if exit_code(last) != code {
                 wrong.push(format!("{text} with {filling}: {}\n{}", first.text(), last.text()));
@@ -105,7 +106,8 @@ fn one_pasted_command_gives_the_true_verdict() {
 #[test]
 fn no_command_is_proposed_for_a_data_type_without_a_model() {
     let mut stack = "start,end,thread,op,value\n".to_owned();
-    for (step, row) in "push,1 push,2 push,3 push,4 pop,4 pop,3 pop,2 pop,1".split(' ').enumerate() {
+    for (step, row) in "push,1 push,2 push,3 push,4 pop,4 pop,3 pop,2 pop,1".split(' ').enumerate()
+    {
         stack += &format!("{},{},a,{row}\n", 2 * step, 2 * step + 1);
     }
     let lock = "start,end,client,op,mode\n1,2,a,lock,shared\n3,4,b,lock,shared\n5,6,a,unlock,shared\n\
@@ -113,7 +115,9 @@ fn no_command_is_proposed_for_a_data_type_without_a_model() {
     let queue = "start,end,client,op,value,priority\n1,2,a,enqueue,x,1\n3,4,a,enqueue,y,2\n\
         5,6,b,dequeue,y,2\n7,8,b,dequeue,x,1\n";
     let squall = Squall::new().with_default_output();
-    for (text, name) in [(&*stack, "a stack"), (lock, "a read-write lock"), (queue, "a priority queue")] {
+    for (text, name) in
+        [(&*stack, "a stack"), (lock, "a read-write lock"), (queue, "a priority queue")]
+    {
         fs::write(squall.dir().join("history.log"), text).unwrap();
         let output = squall.run(&["check", "history.log"]);
         let printed = Vec::from_iter(output.text().split_whitespace()).join(" ");

@@ -149,7 +149,9 @@ fn interpret_cas_result(
 /// Returns whether `json` is a bare acknowledgement, such as `true` or `"ok"`.
 pub(crate) fn is_acknowledgement(json: &str) -> bool {
     json == "true"
-        || ["\"ok\"", "\":ok\"", "\"done\"", "\"()\""].iter().any(|word| json.eq_ignore_ascii_case(word))
+        || ["\"ok\"", "\":ok\"", "\"done\"", "\"()\""]
+            .iter()
+            .any(|word| json.eq_ignore_ascii_case(word))
 }
 
 /// The keys of the registers that hold booleans.

@@ -119,7 +119,7 @@ impl GateCheck {
         is_open
             && run.planner().is_ok_and(|it| match it.named_faults() {
                 Some(_) => it.plan(1).is_ok_and(|plan| plan.has_episodes()),
-                None => it.store.file().is_some(),
+                None => !it.store.spec().has_known_pace,
             })
     }
 

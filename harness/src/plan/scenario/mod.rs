@@ -78,8 +78,7 @@ pub(crate) struct NumberedStep {
 impl SystemPlan {
     /// Returns the names of all built-in faults, and of this system's own.
     fn fault_names(&self) -> Vec<&str> {
-        let custom = self.file().into_iter().flat_map(|file| file.cluster.fault.keys());
-        FAULTS.iter().map(|info| info.name).chain(custom.map(String::as_str)).collect()
+        FAULTS.iter().map(|info| info.name).chain(self.own_faults().names()).collect()
     }
 }
 

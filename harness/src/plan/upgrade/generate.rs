@@ -43,13 +43,12 @@ pub(crate) struct UpgradedStore<'a> {
 impl<'a> UpgradedStore<'a> {
     /// `from` is the old program.
     pub(crate) fn new(system: &'a SystemPlan, from: &'a Path) -> UpgradedStore<'a> {
-        let (mut roles, mut limits) = (system.roles(), UpgradeTable::default());
-        if let Some(file) = system.file() {
-            let names = file.cluster.roles_that_run(from);
-            roles.retain(|role| names.is_empty() || names.contains(&role.name));
-            limits = file.cluster.upgrade.unwrap_or_default();
+        UpgradedStore {
+            system,
+            from,
+            roles: system.roles_that_run(from),
+            limits: system.spec().upgrade_limits,
         }
-        UpgradedStore { system, from, roles, limits }
     }
 
     fn survives(&self, kind: &str) -> bool {

@@ -24,11 +24,7 @@ pub(in crate::report) fn note_for_verdict(
     }
     let plan = RecordedPlan::from_header(header?)?;
     let is_strict = |rules| rules == Some(DurabilityRules::PosixStrict);
-    // Squall's own stores are written for the strict rules.
-    let expects_ext4 = match plan.cluster_file() {
-        Some(file) => !is_strict(file.cluster.disk_rules),
-        None => plan.has_built_in_etcd(),
-    };
+    let expects_ext4 = !is_strict(Some(plan.system.as_ref()?.spec().disk_rules));
     let cuts_power = |it: &FaultStats| it.skipped.is_none() && POWER_FAILURES.contains(&&*it.kind);
     (is_strict(plan.disk_rules) && expects_ext4 && faults.iter().any(cuts_power))
         .then_some(Note::StrictDiskRules)

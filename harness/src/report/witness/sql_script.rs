@@ -43,8 +43,7 @@ pub(in crate::report) fn sql_script(
     let plan = header.and_then(RecordedPlan::from_header).and_then(|it| it.whole().ok());
     let standard = SqlShape::default();
     let shape = plan.and_then(|it| it.workload.sql_shape()).unwrap_or(&standard);
-    let cluster = plan.and_then(|plan| Some(&plan.system.file()?.cluster));
-    let is_mysql = cluster.and_then(|it| it.protocol()) == Some(WireProtocol::Mysql);
+    let is_mysql = plan.and_then(|it| it.system.spec().protocol) == Some(WireProtocol::Mysql);
     let sql = RowStatements { table: "squall_rows", shape, is_mysql };
     let events: Vec<WitnessEvent> =
         violation.history.lines().filter_map(|line| codec::from_json(line).ok()).collect();
@@ -58,7 +57,7 @@ pub(in crate::report) fn sql_script(
     text += "\n";
     text += &terminated([sql.schema(), sql.filler()].concat());
     text += &terminated(sql.disable_statistics());
-    if let Some(statements) = cluster.and_then(|it| it.sql_session_statements()) {
+    if let Some(statements) = plan.and_then(|it| it.system.sql_session_statements()) {
         text += &format!("\n-- In each session:\n{}", terminated(statements));
     }
     let completions = || events.iter().filter(|it| it.kind != "invoke");

@@ -89,8 +89,9 @@ impl ServiceWatch {
             pool.plan.system.promises_writes_again(),
         );
         let store = &pool.plan.system;
-        let is_restarted =
-            pool.plan.last_restart().is_some() && store.file().is_some() && store.has_client();
+        let is_restarted = pool.plan.last_restart().is_some()
+            && store.spec().may_hide_lost_writes
+            && store.has_client();
         if !must_all_serve && !must_write && !is_restarted {
             return watch;
         }

@@ -5,6 +5,7 @@
 //! the cost of trying Squall low: users need not write a Rust adapter first.
 
 mod clients;
+mod description;
 mod faults;
 mod file;
 pub(crate) mod location;
@@ -55,7 +56,7 @@ pub(crate) use self::guarantee::{LockLease, StoreGuarantee};
 pub(crate) use self::guarantee::{NO_GUARANTEE, is_valid_guarantee};
 pub(crate) use self::hold::HeldCommand;
 use self::leaders::LeaderTracker;
-pub(crate) use self::log_table::LogRules;
+pub(crate) use self::log_table::{LogRules, LogSection};
 use self::members::JoiningNodes;
 pub(crate) use self::nodes::relative_paths;
 use self::nodes::{

@@ -9,7 +9,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall_checker::history::mark::WorkloadSettings;
 use squall_checker::model::RegisterGuarantees;
-use squall_nemeses::disk::DurabilityRules;
 use squall_nemeses::{Capability, FaultInfo};
 use squall_workloads::{ClientFunction, TransactionWorkloadKind, WorkloadKind};
 
@@ -21,21 +20,15 @@ use super::server_setup::NAME_THE_GUARANTEE;
 use super::setting_guarantee::STRICT_SERIALIZABLE;
 
 use crate::host::image;
-use crate::stores::client::NodeBinding;
 use crate::stores::identity::DEFAULT_FILE;
 use crate::stores::program::TestedProgram;
-use crate::stores::recovery_times::StoreRecoveryTimes;
 use crate::stores::roles::NodeRole;
-use crate::stores::spec::{StoreSpec, WorkloadPromise};
-use crate::stores::{StoreProgram, System, SystemSettings, find_program};
+use crate::stores::spec::{NodeSetup, StoreSpec, WorkloadPromise};
+use crate::stores::{OwnFaults, StoreProgram, System, SystemSettings, find_program};
 use crate::support::hash::sha256;
 
 /// File stem of the default cluster file, `squall.toml`.
 const DEFAULT_STEM: &str = "squall";
-
-/// Default minimum time between faults, used if the cluster file does not say how long the store
-/// takes to recover. Some stores take seconds to elect a leader.
-const DEFAULT_SETTLE_MS: u64 = 3_000;
 
 /// Default rate limit, in operations per second, when testing a cluster that Squall did not start.
 const DEFAULT_EXTERNAL_RATE: u32 = 100;
@@ -159,7 +152,7 @@ fn system_name(path: &Path) -> String {
 }
 
 /// Interns `text` as a static string. This leaks one string per distinct cluster file name.
-fn intern(text: &str) -> &'static str {
+pub(super) fn intern(text: &str) -> &'static str {
     static INTERNED: OnceLock<Mutex<BTreeSet<&'static str>>> = OnceLock::new();
     let mut kept =
         INTERNED.get_or_init(Mutex::default).lock().expect("no holder of this lock panics");
@@ -219,39 +212,15 @@ impl SystemSettings for ClusterFileSettings {
     }
 
     fn spec(&self) -> StoreSpec {
-        let table = self.cluster.request_table();
-        let roles = self.roles_with_files();
-        let slower = |one: StoreRecoveryTimes, other: StoreRecoveryTimes| StoreRecoveryTimes {
-            restart_ms: one.restart_ms.max(other.restart_ms),
-            failover_ms: one.failover_ms.max(other.failover_ms),
-        };
-        let recovery_times = roles.iter().filter_map(|(role, _)| role.times).reduce(slower);
-        let has_leader = roles.iter().any(|(role, _)| role.serves_clients && role.has_leader);
-        let workloads = self.declared_workloads();
-        StoreSpec {
-            is_existing_cluster: self.cluster.describes_existing_cluster(),
-            protocol: self.cluster.protocol(),
-            operations: self.supported_operations(),
-            declared_operations: self.cluster.declared_operations(),
-            declared_workloads: Some(workloads.into_iter().map(intern).collect()),
-            transactions: self.check_transaction_support(),
-            queues_and_locks: self.check_queue_and_lock_support(),
-            supports_deletes: table.as_ref().is_none_or(|table| table.delete.is_some()),
-            supports_cas_on_absent_keys: table.is_none_or(|table| table.create.is_some()),
-            padding: self.cluster.value_padding(),
-            client_binding: if has_leader { NodeBinding::Follow } else { NodeBinding::Node },
-            ops_per_second_max: self.ops_per_second_max(),
-            isolation_level: self.cluster.current_isolation_level(),
-            register_guarantees: self.register_guarantees(),
-            followers_may_refuse_requests: self.followers_may_refuse_requests(&roles),
-            user_defined_fault_kinds: self.cluster.custom_fault_kinds(),
-            // Most databases expect a journalling file system.
-            disk_rules: self.cluster.disk_rules.unwrap_or(DurabilityRules::Ext4Ordered),
-            recovery_times,
-            settle_ms: recovery_times
-                .map_or(DEFAULT_SETTLE_MS, StoreRecoveryTimes::time_between_fault_starts_ms),
-            ..StoreSpec::for_registers(&self.name)
-        }
+        self.describe_store()
+    }
+
+    fn node_setup(&self) -> NodeSetup {
+        self.describe_node_setup()
+    }
+
+    fn own_faults(&self) -> &dyn OwnFaults {
+        &self.cluster
     }
 
     fn capabilities(&self) -> Vec<Capability> {
@@ -330,7 +299,7 @@ impl StoreProgram for ClusterFileSettings {
 }
 
 impl ClusterFileSettings {
-    fn supported_operations(&self) -> &'static [ClientFunction] {
+    pub(super) fn supported_operations(&self) -> &'static [ClientFunction] {
         match self.cluster.request_table().map(|table| table.cas.is_some()) {
             Some(true) => &[ClientFunction::Read, ClientFunction::Write, ClientFunction::Cas],
             Some(false) => &[ClientFunction::Read, ClientFunction::Write],
@@ -338,7 +307,7 @@ impl ClusterFileSettings {
         }
     }
 
-    fn check_transaction_support(&self) -> Result<(), String> {
+    pub(super) fn check_transaction_support(&self) -> Result<(), String> {
         match self.cluster.request_transport() {
             Some(transport) => Err(format!(
                 "`[{}]` requests cannot express a transaction; set `client` to a client program \
@@ -349,7 +318,7 @@ impl ClusterFileSettings {
         }
     }
 
-    fn check_queue_and_lock_support(&self) -> Result<(), String> {
+    pub(super) fn check_queue_and_lock_support(&self) -> Result<(), String> {
         match self.cluster.request_transport() {
             Some(transport) => Err(format!(
                 "`[{}]` supports only registers; set `client` to a client program instead",
@@ -359,7 +328,7 @@ impl ClusterFileSettings {
         }
     }
 
-    fn register_guarantees(&self) -> Option<RegisterGuarantees> {
+    pub(super) fn register_guarantees(&self) -> Option<RegisterGuarantees> {
         self.cluster.current_guarantee(REGISTER).model_of(REGISTER)?.register_guarantees()
     }
 
@@ -380,7 +349,7 @@ impl ClusterFileSettings {
         self.cluster.current_guarantee(workload).isolation_level_for(workload).map(str::to_owned)
     }
 
-    fn declared_workloads(&self) -> Vec<&str> {
+    pub(super) fn declared_workloads(&self) -> Vec<&str> {
         if self.cluster.protocol().is_some() {
             return self.cluster.protocol_workloads();
         }
@@ -395,7 +364,7 @@ impl ClusterFileSettings {
     /// - It has a table of requests, to which a node may respond with a redirect or a refusal.
     /// - It has a built-in client and several nodes, of which some may be replicas.
     /// - It has a `ready` command, which a node may pass without serving clients.
-    fn followers_may_refuse_requests(&self, roles: &[(NodeRole, ClusterFile)]) -> bool {
+    pub(super) fn followers_may_refuse_requests(&self, roles: &[(NodeRole, ClusterFile)]) -> bool {
         roles.iter().any(|(role, file)| {
             let has_replicas = file.protocol().is_some() && self.nodes > 1;
             role.serves_clients
@@ -406,7 +375,7 @@ impl ClusterFileSettings {
         })
     }
 
-    fn ops_per_second_max(&self) -> Option<u32> {
+    pub(super) fn ops_per_second_max(&self) -> Option<u32> {
         let is_built_in = self.cluster.protocol().is_some();
         let default =
             if is_built_in { DEFAULT_BUILT_IN_EXTERNAL_RATE } else { DEFAULT_EXTERNAL_RATE };

@@ -99,7 +99,11 @@ impl FieldLayout {
     }
 
     /// Returns the proposed fields without which the file would be misread.
-    fn essential_fields<'p>(&self, proposal: &'p MappingProposal, mapping: &FieldMapping) -> Vec<&'p str> {
+    fn essential_fields<'p>(
+        &self,
+        proposal: &'p MappingProposal,
+        mapping: &FieldMapping,
+    ) -> Vec<&'p str> {
         let lacks_all = |roles: &[FieldRole]| !roles.iter().any(|role| self.has_role(*role));
         let mut roles = Vec::new();
         for group in [&[F][..], &[Type], &[Time, Begin, End], &[Value, Argument, Result]] {

@@ -4,7 +4,9 @@ use std::cmp::Reverse;
 
 use squall_history::event::EventType;
 
-use super::super::result_words::{looks_like_absence, looks_like_failure, option_word, says_refusal};
+use super::super::result_words::{
+    looks_like_absence, looks_like_failure, option_word, says_refusal,
+};
 use super::super::roles::FieldRole::{self, Outcome, Type};
 use super::super::roles::normalize_name;
 use super::super::synonyms::{EventPhase, parse_flag};

@@ -358,10 +358,7 @@ fn may_lack_transactions(planner: &Planner) -> bool {
 
 /// Returns whether a cluster file claims to survive power failures, and leaves the disk rules open.
 fn allows_strict_disk_rules(planner: &Planner) -> bool {
-    let Some(settings) = planner.store.file() else { return false };
-    settings.cluster.claims_to_survive("power")
-        && settings.cluster.disk_rules.is_none()
-        && planner.disk_rules.is_none()
+    planner.store.spec().claims_any_disk_rules && planner.disk_rules.is_none()
 }
 
 /// Returns whether this machine can inject disk faults.

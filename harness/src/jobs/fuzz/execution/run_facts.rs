@@ -53,7 +53,11 @@ fn format_build_id(header: &HistoryHeader) -> Option<String> {
 fn name_release(header: &HistoryHeader) -> Option<String> {
     let SystemIdentity { name, version } = SystemIdentity::from_header(header);
     let Some(version) = version else { return format_build_id(header) };
-    let is_stock_etcd =
-        RecordedPlan::from_header(header).is_some_and(RecordedPlan::has_built_in_etcd);
-    Some(if is_stock_etcd { format!("{name} {version}") } else { format!("{name} ({version})") })
+    let system = RecordedPlan::from_header(header).and_then(|it| it.system.as_ref());
+    let has_release_number = system.is_some_and(|it| it.spec().has_release_numbers);
+    Some(if has_release_number {
+        format!("{name} {version}")
+    } else {
+        format!("{name} ({version})")
+    })
 }

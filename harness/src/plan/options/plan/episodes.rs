@@ -69,12 +69,7 @@ impl Planner {
             self.fault_intensity.as_ref().map_or(0..=100, |PercentRange(it)| it.clone());
         let concurrent_kills = survives_concurrent_kills(system);
         let mut repeatable = kinds.clone();
-        repeatable.retain(|kind| {
-            system.file().is_some_and(|it| {
-                it.cluster.fault.get(kind).is_some_and(|fault| fault.end.is_none())
-                    && !it.cluster.is_held(kind)
-            })
-        });
+        repeatable.retain(|kind| system.own_faults().is_instantaneous(kind));
         Ok(Some(EpisodeRecipe {
             kinds,
             repeatable,

@@ -66,7 +66,7 @@ impl FaultChoice {
             None if is_relayed_etcd && !needs_fixed_times => {
                 (EPISODES, "the default for etcd without the sandbox")
             }
-            None if system.file().is_none() => (storm, "the default for a built-in system"),
+            None if system.spec().has_known_pace => (storm, "the default for a built-in system"),
             None if system.spec().is_existing_cluster => {
                 (storm, "a running cluster has only the faults that its file defines")
             }
@@ -253,8 +253,11 @@ impl Planner {
 
     /// Returns the fault kinds in `survives`.
     fn survived_kinds(&self) -> Vec<&'static FaultInfo> {
-        let Some(file) = self.store.file() else { return Vec::new() };
-        squall_nemeses::FAULTS.iter().filter(|it| file.cluster.claims_to_survive(it.name)).collect()
+        if self.store.spec().survives.is_none() {
+            return Vec::new();
+        }
+        let store = self.store.settings();
+        squall_nemeses::FAULTS.iter().filter(|it| store.claims_to_survive(it.name)).collect()
     }
 
     /// Names the entries of `survives` that never `took_effect` or, before the runs, that none of
@@ -266,9 +269,9 @@ impl Planner {
         why: Option<&str>,
         took_effect: Option<&dyn Fn(&str) -> bool>,
     ) -> Option<String> {
-        let file = self.store.file()?;
+        let survives = self.store.spec().survives?;
         let has_episodes = plans.iter().any(RunPlan::has_episodes);
-        let lists_kills = file.cluster.survives.iter().any(|it| it == CONCURRENT_KILLS);
+        let lists_kills = survives.iter().any(|it| it == CONCURRENT_KILLS);
         let is_planned =
             |it: &&FaultInfo| plans.iter().any(|plan| plan.fault_kinds().contains(it.name));
         let has_taken_effect = |kind: &str| took_effect.map(|took_effect| took_effect(kind));
@@ -291,7 +294,7 @@ impl Planner {
         if lists_kills && !has_episodes && has_taken_effect(CONCURRENT_KILLS) != Some(true) {
             kinds.push(CONCURRENT_KILLS);
         }
-        let usual = match (file.cluster.describes_existing_cluster(), has_episodes) {
+        let usual = match (self.store.is_existing_cluster(), has_episodes) {
             (true, _) => "a running cluster has only the faults that its file defines",
             (_, true) => {
                 "the seed and the duration select only some kinds; `--overlap` chooses the first ones"
@@ -308,9 +311,8 @@ impl Planner {
         &self,
         took_effect: &dyn Fn(&str) -> bool,
     ) -> Option<String> {
-        let file = self.store.file()?;
-        let is_supported =
-            file.cluster.members.is_some() && !file.cluster.is_disclaimed("membership");
+        let is_supported = self.store.spec().has_member_commands
+            && !self.store.own_faults().disclaims("membership");
         if !is_supported || ["membership", "shrink", "grow", "replace"].into_iter().any(took_effect)
         {
             return None;

@@ -249,7 +249,7 @@ impl Planner {
             self.upgrade_plan(seed, (total_ms, !faults.kinds.is_empty()))?.unzip();
         let left_ms = left_ms.filter(|_| !self.has_fixed_fault_times());
         let mut timing = self.timing_for(left_ms.unwrap_or(total_ms));
-        if system.file().is_some() {
+        if !system.spec().has_known_pace {
             let rhythm = system.spec().recovery_times;
             timing.start_bound_ms =
                 START_TIMEOUT_MS + rhythm.map_or(0, StoreRecoveryTimes::timeout_extension_ms);

@@ -100,9 +100,7 @@ impl PlanArgs {
             }
         };
         if self.deletes.is_some_and(|percent| percent > 0) && !system.spec().supports_deletes {
-            let is_file = system.file().is_some();
-            let name = if is_file { "a cluster file without `http.delete`" } else { system.name() };
-            return Err(inapplicable("--deletes", name));
+            return Err(inapplicable("--deletes", system.name_without_deletes()));
         }
         self.choose_settings(&mut system)?;
         system.validate().map_err(|error| usage(error, ""))?;

@@ -12,7 +12,7 @@ use crate::plan::schedule::TargetPolicy;
 use crate::plan::schedule::profiles::FaultProfile;
 use crate::plan::{MIXED, MixedWorkload, RunWorkload, feeds};
 use crate::stores::SystemPlan;
-use crate::stores::cluster_file::{OptionalOperation, RequestTransport};
+use crate::stores::cluster_file::OptionalOperation;
 use crate::support::console::stdout;
 use crate::support::exit::usage;
 use crate::support::spelling::{did_you_mean, near_miss};
@@ -155,7 +155,7 @@ impl Planner {
                     "",
                 ));
             }
-            let mixed = match has_chosen_operations && system.file().is_some() {
+            let mixed = match has_chosen_operations && system.spec().declared_workloads.is_some() {
                 true => MixedWorkload::without_declared_operations(system, &options, seed),
                 false => MixedWorkload::generate(system, &options, seed),
             };
@@ -178,9 +178,7 @@ impl Planner {
 
     /// Returns the operations per second, capped at the system's maximum.
     fn limited_rate(&self) -> u32 {
-        let runs_commands = self.store.file().is_some_and(|file| {
-            file.cluster.request_transport() == Some(RequestTransport::Command)
-        });
+        let runs_commands = self.store.spec().starts_process_for_each_request;
         let default = if runs_commands { COMMAND_RATE } else { Options::default().rate };
         match (self.rate.unwrap_or(default), self.store.spec().ops_per_second_max) {
             (asked, Some(limit)) if asked == 0 || asked > limit => limit,
@@ -226,7 +224,7 @@ fn runs_one_workload(system: &SystemPlan) -> bool {
 /// another workload than `register` in `[usual]` gets just that workload.
 fn add_declared_operations(system: &SystemPlan, workload: RunWorkload, seed: u64) -> RunWorkload {
     let operations = system.spec().declared_operations;
-    let is_selected = system.file().is_some_and(|file| file.cluster.usual.workload.is_some());
+    let is_selected = system.spec().has_default_workload;
     let is_existing = runs_one_workload(system);
     let percent = |operation, percent| if operations.contains(&operation) { percent } else { 0 };
     match workload {

@@ -91,9 +91,9 @@ pub(in crate::run) async fn confirm_hosts_are_ready(
             inspect_all(runner, kind, nodes).await?;
         }
     }
-    if let (Some(file), false) = (plan.system.file(), kinds.is_empty()) {
+    if !kinds.is_empty() {
         // A short run has only some kinds. A paused node looks ready, as it accepts connections.
-        let is_claimed = |kind: &&str| !file.cluster.is_disclaimed(kind);
+        let is_claimed = |kind: &&str| !plan.system.own_faults().disclaims(kind);
         kinds.extend(HOST_FAULTS.into_iter().filter(is_claimed));
     }
     let is_cut = kinds.remove(PARTITION) && runner.is_held(PARTITION);

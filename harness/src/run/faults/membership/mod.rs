@@ -79,12 +79,11 @@ struct MemberChangeRules {
 
 impl MemberChangeRules {
     fn from_plan(plan: &RunPlan) -> MemberChangeRules {
-        let file = plan.system.file().map(|settings| &settings.cluster);
         MemberChangeRules {
             can_transfer: plan.system.capabilities().contains(&Capability::Transfer),
-            uses_commands: file.is_some(),
-            starts_before_join: file.is_some_and(|it| it.start_before_join),
-            keeps_removed_nodes: file.is_some_and(|it| it.claims_to_survive(REMOVED_NODES)),
+            uses_commands: plan.system.spec().is_managed_by_commands,
+            starts_before_join: plan.system.node_setup().starts_before_join,
+            keeps_removed_nodes: plan.system.settings().claims_to_survive(REMOVED_NODES),
             patience: Duration::from_millis(StorePace::from_plan(plan).patience_ms),
             recovery_bound: Duration::from_millis(plan.timing.recovery_bound_ms),
         }
