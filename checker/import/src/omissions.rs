@@ -2,11 +2,13 @@
 
 use squall_history::History;
 use squall_history::event::{EventProcess, EventType};
+use squall_history::operation::Outcome;
 use squall_history::pairing::NON_CLIENT_PROCESSES;
 use squall_history::vocabulary::FieldMeaning;
 
 use super::gaps::FieldGaps;
 use super::records::WordDoubt;
+use super::records::is_read_only_function;
 use super::text::ImportAmbiguities;
 use super::unread_rows::RowDoubt;
 use super::{FieldMapping, format_name_list, unrecognized};
@@ -26,6 +28,8 @@ pub struct InputOmissions {
     comment_lines: Option<(u64, u64)>,
     /// The first `info` line of a client that completes no invocation, and their number.
     unpaired_lines: Option<(u64, u64)>,
+    /// The number of reads that `refused` takes out of the check.
+    n_unchecked_reads: usize,
     /// Whether no field names the clients, so that each operation got a process of its own.
     pub lacks_clients: bool,
     /// The ignored fields that may change what an operation means.
@@ -52,6 +56,7 @@ impl InputOmissions {
         let mut omissions = InputOmissions { dropped_functions, ..InputOmissions::default() };
         if !history.is_recorded_by_squall() {
             omissions.gaps = FieldGaps::find(history, &unused, file, mapping);
+            omissions.n_unchecked_reads = count_unchecked_reads(history, mapping);
             omissions.lacks_clients = file.lacks_processes;
             omissions.skipped_lines = file.skipped_lines;
             omissions.comment_lines = file.comment_lines;
@@ -95,7 +100,14 @@ impl InputOmissions {
                 format_name_list(&[name])
             )
         });
+        let unchecked = match self.n_unchecked_reads {
+            0 => None,
+            n => Some(format!(
+                "the reads that `refused` marks were not checked, and count as failed: {n}"
+            )),
+        };
         let notes = [
+            unchecked,
             fields("unrecognized fields were ignored", &self.ignored_fields),
             fields("these items of `--fields` match nothing in the file", &self.unmatched_items),
             fields("only the model program interprets these fields", &self.model_fields),
@@ -105,4 +117,16 @@ impl InputOmissions {
         ];
         notes.into_iter().flatten().chain(functions).collect()
     }
+}
+
+fn count_unchecked_reads(history: &History, mapping: &FieldMapping) -> usize {
+    let Some(name) = mapping.name_with_meaning(FieldMeaning::Refused) else { return 0 };
+    let table = history.shared_extra_fields();
+    let failed = history.operations.iter().filter(|it| it.outcome == Outcome::Fail);
+    let reads = failed.filter(|it| is_read_only_function(history.function(it)));
+    reads
+        .filter(|it| {
+            table.operation_fields(it).any(|field| field.0 == name && mapping.is_set(field.1))
+        })
+        .count()
 }

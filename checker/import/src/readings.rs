@@ -160,6 +160,7 @@ impl ReadingList<'_> {
                 reason: KEY_SPELLINGS.to_owned(),
                 answer: format!("`{}`", exact.cli_option()),
                 main_answer: format!("`{}`", alike.cli_option()),
+                likely_fields: None,
                 relevance: Relevance::Always,
             };
             self.add(with(exact), question);
@@ -177,11 +178,13 @@ impl ReadingList<'_> {
             && let Some(plain) = self.replace_main(file, self.mapping.with_items(&likely.items))
         {
             file.notes.push(format!("{}; assuming {}", likely.reason, self.option(&likely.items)));
-            let question = self.question(&WordDoubt {
+            let fields = self.saved.options.fields.items_with(likely.items.clone()).join(",");
+            let mut question = self.question(&WordDoubt {
                 items: likely.denial.clone(),
                 denial: likely.items.clone(),
                 ..likely
             });
+            question.likely_fields = Some(fields);
             self.push(plain, question);
         }
         for doubt in &file.interpretations.omissions.word_doubts {
@@ -194,6 +197,7 @@ impl ReadingList<'_> {
             reason: doubt.reason.clone(),
             answer: self.option(&doubt.items),
             main_answer: self.option(&doubt.denial),
+            likely_fields: None,
             relevance: doubt.relevance,
         }
     }
@@ -206,6 +210,7 @@ impl ReadingList<'_> {
             reason: describe_commented_row(line),
             answer: "such rows as operations (remove their `#`)".to_owned(),
             main_answer: "such rows as comments (put a space after their `#`)".to_owned(),
+            likely_fields: None,
             relevance: Relevance::Always,
         };
         self.add(mapping, question);

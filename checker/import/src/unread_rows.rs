@@ -233,6 +233,7 @@ pub(crate) fn account_for_unread_rows(set: &mut HistoryInterpretations, mut rows
     }
     if let Some((line, _)) = updates.first() {
         let question = ReadingQuestion {
+            likely_fields: None,
             reason: format!("{}; {REMEDY}", describe_row(*line)),
             answer: "that operation".to_owned(),
             main_answer: "the line skipped".to_owned(),

@@ -1,7 +1,7 @@
 //! Checks the readings of a file, and reports only a verdict that holds in all of them.
 
 use crate::check::CheckResult;
-use crate::finding::{Rule, RuleFinding};
+use crate::finding::{Remedy, Rule, RuleFinding};
 use crate::formats::EventOrder;
 use crate::formats::interpret::{Interpretation, ReadingQuestion, Relevance};
 use crate::note::Note;
@@ -119,7 +119,11 @@ fn disagreement(
         Some(question) => {
             let alternatives =
                 [(question.main_answer.clone(), &main), (question.answer.clone(), other)];
-            describe_conflict(&question.reason, &alternatives)
+            let finding = describe_conflict(&question.reason, &alternatives);
+            match &question.likely_fields {
+                Some(fields) => finding.with_remedy(Remedy::MapFields(fields.clone(), None)),
+                None => finding,
+            }
         }
         None => {
             let alternatives = [

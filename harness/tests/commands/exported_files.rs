@@ -190,7 +190,7 @@ const CASES: &[(&str, i32, &str)] = &[
     ),
     ("js-queue-bad.jsonl --fields enqueue=push,dequeue=shift", 254, "result=returned"),
     ("js-queue-bad.jsonl --fields enqueue=push,dequeue=shift,result=returned", 1, "7 ok"),
-    ("whole-commands.tsv", 2, "these are whole commands"),
+    ("whole-commands.tsv", 2, "commands.tsv --fields 'f=command,result=reply,"),
     ("jackson-dates-bad.jsonl", 1, "read -> 1 line 3"),
     ("jobs-counter-bad.csv", 1, "counter `stock`"),
     ("access-sets-good.jsonl", 0, "3 ok"),

@@ -6,7 +6,27 @@ use std::fs;
 use crate::common::{CapturedOutput, Squall, exit_code};
 
 /// Each file is correct with the first text in the place of `@`, and broken with the second.
-const FILES: [(&str, [&str; 2]); 11] = [
+const FILES: [(&str, [&str; 2]); 15] = [
+    // A status also counts beside a word for "completed", and if Squall knows some of its words.
+    (
+        "time,kind,actor,op,value,status\n1,req,a,enqueue,1,\n2,req,b,dequeue,,\n3,resp,a,enqueue,1,ok\n\
+         4,resp,b,dequeue,,ok\n5,req,b,dequeue,,\n6,resp,b,dequeue,,@\n",
+        ["timeout", "ok"],
+    ),
+    (
+        "time,event,client,op,value,rc\n1,invoke,a,write,1,\n2,complete,a,write,1,0\n\
+         3,invoke,a,cas,\"[7,8]\",\n4,complete,a,cas,\"[7,8]\",mismatch\n5,invoke,b,read,,\n6,complete,b,read,,@\n",
+        ["timeout", "0"],
+    ),
+    (
+        "client,op,start,end,result\na,lock,1,2,ok\nb,lock,3,4,@\nb,lock,5,6,busy\na,unlock,7,8,ok\n",
+        ["busy", "ok"],
+    ),
+    (
+        "client,type,src,dst,amt,balances,start,end\n1,snapshot,,,,\"{'a': 5, 'b': 5}\",1,2\n\
+         2,pay,a,b,2,,3,4\n1,snapshot,,,,\"{'a': 3, 'b': @}\",5,6\n",
+        ["7", "5"],
+    ),
     (
         "t0,t1,who,action,data\n1,4,ana,write,1\n3,6,ben,read,1\n7,9,ana,write,2\n10,12,ben,read,@\n",
         ["2", "1"],

@@ -71,6 +71,8 @@ pub struct ReadingQuestion {
     pub answer: String,
     /// The same for the main reading.
     pub main_answer: String,
+    /// The whole value of `--fields` for the main reading, if that is clearly the likelier one.
+    pub likely_fields: Option<String>,
     /// The verdicts that the other reading can put in doubt.
     pub relevance: Relevance,
 }

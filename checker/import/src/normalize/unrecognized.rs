@@ -6,12 +6,14 @@ use squall_history::error::{HistoryReadError, ReadErrorKind};
 use squall_history::escape::printable;
 use squall_history::micro_operations::SQL_FUNCTION;
 use squall_history::models::ModelChoice;
+use squall_history::operation::Outcome;
 use squall_history::vocabulary::{response_codes, same_name};
 use squall_history::{History, NonClientEvent};
 
 use super::{SHOWN_CHARS_MAX, classify_response_text, is_status_or_error_field};
 use crate::FieldMapping;
 use crate::interpret::{HistoryInterpretations, ReadingQuestion, Relevance};
+use crate::records::looks_like_failure;
 use crate::records::{is_known_function, json_to_name};
 use crate::text::ImportAmbiguities;
 
@@ -61,9 +63,23 @@ pub(crate) fn ignored_fields(history: &History, mapping: &FieldMapping) -> Vec<S
                     || classify_response_text(&json_to_name(json), &FieldMapping::default())
                         .is_some())
     };
-    let names = table
-        .first_value_per_field()
-        .filter(|(name, json)| !is_used(name) && !is_stored_twice(name, json));
+    // Such a field is not understood just because some of its words are.
+    let has_unheard_failure = |name: &str| {
+        let is_unheard = |json: &str| {
+            looks_like_failure(json)
+                && classify_response_text(&json_to_name(json), mapping).is_none()
+        };
+        let mut successes = history.operations.iter().filter(|it| it.outcome == Outcome::Ok);
+        is_status_or_error_field(name, &table, mapping)
+            && !mapping.ignores(name)
+            && mapping.meaning_of(name).is_none()
+            && successes.any(|it| {
+                table.operation_fields(it).any(|field| field.0 == name && is_unheard(field.1))
+            })
+    };
+    let names = table.first_value_per_field().filter(|(name, json)| {
+        !is_used(name) && !is_stored_twice(name, json) || has_unheard_failure(name)
+    });
     names.map(|(name, _)| name.to_owned()).collect()
 }
 
@@ -197,7 +213,7 @@ fn describe_interpretation_choice(interpretations: &HistoryInterpretations) -> O
     };
     interpretations.others.iter().find_map(|other| {
         if let Some(question) = &other.question {
-            let ReadingQuestion { reason, answer, main_answer, relevance } = question;
+            let ReadingQuestion { reason, answer, main_answer, relevance, .. } = question;
             let choice = format!("{reason}; to choose, type {main_answer} or {answer}");
             return (*relevance == Relevance::Always).then_some(choice);
         }

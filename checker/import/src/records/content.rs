@@ -12,7 +12,7 @@ use super::record::field_values;
 use super::record::{RawRecord, unquote};
 use super::result_words::looks_like_absence;
 use super::roles::{FieldRole, normalize_name};
-use super::synonyms::{EventPhase, FunctionMeaning};
+use super::synonyms::{EventPhase, FunctionMeaning, parse_flag};
 
 /// Field names whose meaning must be inferred from their values. For example, `kind` may hold
 /// function names (`read`) or event types (`invoke`).
@@ -328,8 +328,8 @@ fn role_of_code_or_variant(
     if code != "returncode" && sample.iter().flat_map(|it| &it.fields).any(gives_outcome) {
         return Some(None);
     }
-    // Some programs return 200 or 1 for a success.
-    if values.clone().any(|it| it == "200") {
+    // Some programs return 200, `OK` or 1 for a success.
+    if values.clone().any(|it| it == "200" || it.eq_ignore_ascii_case("\"ok\"")) {
         return Some(Some(FieldRole::Outcome));
     }
     if !is_return_code || values.any(|it| it == "0") {
@@ -363,6 +363,18 @@ fn is_outcome_field(field_name: &str, sample: &[RawRecord]) -> bool {
     };
     let with_field = sample.iter().filter(|record| record.get(field_name).is_some());
     let successful_read = with_field.clone().find(|it| is_successful_read(it));
+    // A field of results would have the values of some reads.
+    let words = field_values(field_name, sample);
+    let has_only_statuses = words.len() > STATUSES_MIN
+        && words.iter().all(|it| parse_flag(it).is_none() && it.parse::<u32>().is_err())
+        && words
+            .iter()
+            .all(|it| matches!(EventPhase::from_synonym(it), Some(EventPhase::Completed(_))))
+        && 5 * words.len() > 2 * sample.len()
+        && sample.iter().filter(|it| it.get(field_name).is_some()).count() == words.len();
+    if has_only_statuses && !with_field.clone().take(1).any(is_written) {
+        return true;
+    }
     matches!(
         FieldContent::classify(field_name, sample),
         FieldContent::EventTypes { has_invocations: false }
@@ -402,6 +414,9 @@ fn is_status_code_field(field_name: &str, sample: &[RawRecord]) -> bool {
     };
     codes.iter().all(|code| code.parse::<i64>().is_ok()) && codes.iter().any(is_success)
 }
+
+/// Fewer results could all be acknowledgements of writes by chance.
+const STATUSES_MIN: usize = 8;
 
 /// Maximum number of distinct values in an outcome field.
 const OUTCOMES_MAX: usize = 8;

@@ -21,6 +21,7 @@ use super::layout::{FieldLayout, RoleValues};
 use super::mapping::FieldMapping;
 use super::outcomes::StatusMeaning;
 use super::record::{RawRecord, plain_text, unquote, unwrap_nullable};
+use super::result_words::looks_like_failure;
 use super::roles::{FieldRole, normalize_name};
 use super::source::error_at_line;
 use super::synonyms::requires_argument;
@@ -309,10 +310,10 @@ impl<'a> EventCollector<'a> {
                     // The event type decides the outcome, and may contradict this field.
                     let is_overruled = phase == EventPhase::Completed(EventType::Ok)
                         && self.layout.has_role(FieldRole::Type)
-                        && matches!(
+                        && (matches!(
                             function,
                             Some("cas" | "acquire" | "write" | "put" | "delete") | None
-                        )
+                        ) || looks_like_failure(value))
                         && (value != "0" || !is_status_code(name))
                         && self.mapping.flag_outcome(value) != Outcome::Ok;
                     value == "null" || is_overruled || self.means_not_found_or_mismatch(value)

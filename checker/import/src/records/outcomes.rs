@@ -11,7 +11,9 @@ use super::question::{FieldMappingAmbiguity, quote_name};
 use super::record::{plain_text, unquote};
 use super::result_words::{may_report_absence, option_word};
 use super::roles::{FieldRole, normalize_name};
-use super::synonyms::{EventPhase, RESULT_FUNCTIONS, is_ambiguous_status, means_no_error};
+use super::synonyms::{
+    EventPhase, RESULT_FUNCTIONS, http_status_class, is_ambiguous_status, means_no_error,
+};
 
 /// The meaning of a value in the type or outcome field.
 #[derive(Clone, Copy)]
@@ -131,9 +133,13 @@ impl EventCollector<'_> {
         // The user maps a word such as `op finished` to `ok`, as no option means "returned".
         let is_mapped =
             || values.get(FieldRole::Type).is_some_and(|it| EventPhase::from_synonym(it) != phase);
+        let has_status_word = values
+            .get(FieldRole::Outcome)
+            .is_some_and(|json| json.starts_with('"') || http_status_class(json).is_some());
         // Where every line has the type `ok`, the other fields tell which operations failed.
         let is_label = phase == Some(EventPhase::Completed(EventType::Ok))
-            && (self.layout.has_constant_type || error().is_some() && is_mapped());
+            && (self.layout.has_constant_type
+                || (error().is_some() || has_status_word) && is_mapped());
         if !is_label && matches!(phase, Some(EventPhase::Invoked | EventPhase::Completed(_))) {
             return Ok(phase.unwrap_or(EventPhase::Invoked));
         }

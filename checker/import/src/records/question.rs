@@ -24,7 +24,7 @@ const ANSWERS_BYTES_MAX: usize = 3_000;
 
 /// What a user must know to correct the proposed meaning of a status.
 pub(super) const STATUS_ADVICE: &str =
-    "a status can be `ok`, `fail`, `info`, `absent` or `mismatch`";
+    "a word can be `invoke`, `ok`, `fail`, `info`, `absent` or `mismatch`";
 
 impl FieldMappingAmbiguity {
     /// Asks what `word` in a status field means, and proposes its likeliest meaning.

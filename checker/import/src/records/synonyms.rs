@@ -130,7 +130,7 @@ pub(crate) fn parse_flag(word: &str) -> Option<bool> {
 }
 
 /// Returns the class (2, 4 or 5) of an HTTP success or error status.
-fn http_status_class(word: &str) -> Option<u8> {
+pub(super) fn http_status_class(word: &str) -> Option<u8> {
     match word.as_bytes() {
         [class @ (b'2' | b'4' | b'5'), b'0'..=b'5', b'0'..=b'9'] => Some(class - b'0'),
         _ => None,

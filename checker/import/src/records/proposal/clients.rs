@@ -8,7 +8,7 @@ use super::super::roles::FieldRole::{Begin, End, F, Id, Key, Process, Time, Type
 use super::super::synonyms::EventPhase;
 use super::table::Column;
 use super::times::TimeColumn;
-use super::{Draft, highest};
+use super::{MappingDraft, highest};
 
 /// Maximum number of distinct values in an event type field.
 const EVENT_TYPES_MAX: usize = 6;
@@ -33,7 +33,7 @@ pub(in super::super) fn is_named_like_client(name: &str) -> bool {
         && own_words.iter().all(|word| is_client(word) || is_listed(CLIENT_QUALIFIERS, word))
 }
 
-impl Draft<'_> {
+impl MappingDraft<'_> {
     pub(super) fn phase_of(&self, word: &str) -> Option<EventPhase> {
         let is_proposed = |guess: &RoleProposal| {
             guess.role == INVOCATION && guess.fields.iter().any(|it| it == word)

@@ -5,11 +5,11 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::super::commands::{can_split, is_command};
 use super::super::functions::FunctionMap;
 use super::super::question::quote_name;
-use super::super::roles::FieldRole::{self, Argument, F, Key, Result, Value};
+use super::super::roles::FieldRole::{self, Argument, F, Key, Result, Type, Value};
 use super::super::synonyms::FUNCTIONS;
-use super::table::{Column, SampleOperation};
+use super::table::{Column, OperationRows};
 use super::verbs::{DataType, has_verb};
-use super::{Draft, highest, share};
+use super::{MappingDraft, highest, share};
 use crate::normalize::{is_batch_read, is_transaction_control};
 
 /// A column with more different words holds no functions.
@@ -20,7 +20,7 @@ const FUNCTION_NAMES: &str = "op func action method command cmd verb request cal
 /// A queue returns its oldest element. So many exceptions, if they are most cases, suggest a stack.
 const NEWEST_FIRST_MIN: usize = 3;
 
-impl<'s> Draft<'s> {
+impl<'s> MappingDraft<'s> {
     /// Proposes a column of whole commands. They are split once `--fields` names it.
     pub(super) fn find_command_column(&mut self) -> bool {
         if self.mapping.has_role(F) || self.mapping.keeps_operations_verbatim() {
@@ -48,7 +48,12 @@ impl<'s> Draft<'s> {
         if self.has_any(&[F]) {
             return;
         }
-        let by_verbs = self.best_free(score_as_functions);
+        // A `type` may be that of the operation, and not of the event.
+        let types = self.column(Type).filter(|column| {
+            column.texts().all(|it| self.phase_of(it).is_none())
+                && score_as_functions(column).is_some()
+        });
+        let by_verbs = self.best_free(score_as_functions).or(types);
         if let Some(column) =
             by_verbs.or_else(|| self.best_free(|it| self.score_as_own_functions(it)))
         {
@@ -133,7 +138,7 @@ impl<'s> Draft<'s> {
         own.chain(self.free.iter().copied()).collect()
     }
 
-    fn returns_lists(&self, is_chosen: impl Fn(&SampleOperation<'_>) -> bool) -> bool {
+    fn returns_lists(&self, is_chosen: impl Fn(&OperationRows<'_>) -> bool) -> bool {
         let columns = self.value_columns(&[Value, Result]);
         let mut chosen = self.operations.iter().filter(|it| is_chosen(it));
         chosen.any(|operation| {
@@ -181,7 +186,7 @@ impl<'s> Draft<'s> {
     fn takes_newest_first(&self) -> bool {
         let Some(added) = self.column(Argument).or(self.column(Value)) else { return false };
         let Some(taken) = self.column(Result).or(self.column(Value)) else { return false };
-        let key = |it: &SampleOperation<'_>| self.column(Key)?.cell(it.first_row);
+        let key = |it: &OperationRows<'_>| self.column(Key)?.cell(it.first_row);
         // An element that was lost, or that nobody saw leave, would stay in front of all others.
         let dequeues = self.operations.iter().filter(|it| it.function == "dequeue");
         let mut results = FxHashSet::from_iter(dequeues.map(|it| taken.result(it)));

@@ -27,7 +27,7 @@ use squall_history::vocabulary::FieldMeaning;
 
 pub(super) use self::clients::is_named_like_client;
 pub(super) use self::statuses::likeliest_meaning;
-use self::table::{Column, SampleOperation, SampleTable};
+use self::table::{Column, OperationRows, SampleTable};
 use self::verbs::DataType;
 pub use self::verbs::guess_function;
 pub(super) use self::verbs::{has_verb, likeliest_function};
@@ -53,7 +53,7 @@ impl MappingProposal {
         mapping: &FieldMapping,
     ) -> MappingProposal {
         let table = SampleTable::new(sample);
-        let mut draft = Draft::new(&table, layout, mapping);
+        let mut draft = MappingDraft::new(&table, layout, mapping);
         if draft.find_command_column() {
             return draft.proposal;
         }
@@ -92,7 +92,7 @@ impl MappingProposal {
 }
 
 /// A proposal in the making.
-struct Draft<'s> {
+struct MappingDraft<'s> {
     table: &'s SampleTable,
     layout: &'s FieldLayout,
     mapping: &'s FieldMapping,
@@ -100,12 +100,12 @@ struct Draft<'s> {
     roles: Vec<(FieldRole, &'s Column)>,
     /// The columns that have none yet.
     free: Vec<&'s Column>,
-    operations: Vec<SampleOperation<'s>>,
+    operations: Vec<OperationRows<'s>>,
     data_type: Option<DataType>,
     proposal: MappingProposal,
 }
 
-impl<'s> Draft<'s> {
+impl<'s> MappingDraft<'s> {
     fn new(table: &'s SampleTable, layout: &'s FieldLayout, mapping: &'s FieldMapping) -> Self {
         let unmapped = layout.unmapped_fields(mapping);
         let mut roles = Vec::new();
@@ -125,7 +125,7 @@ impl<'s> Draft<'s> {
         }
         let proposal = MappingProposal::default();
         let operations = Vec::new();
-        Draft { table, layout, mapping, roles, free, operations, data_type: None, proposal }
+        MappingDraft { table, layout, mapping, roles, free, operations, data_type: None, proposal }
     }
 
     fn column(&self, role: FieldRole) -> Option<&'s Column> {

@@ -10,7 +10,7 @@ use super::super::result_words::{
 use super::super::roles::FieldRole::{self, Outcome, Type};
 use super::super::roles::normalize_name;
 use super::super::synonyms::{EventPhase, parse_flag};
-use super::Draft;
+use super::MappingDraft;
 use super::table::Column;
 use super::verbs::DataType;
 
@@ -56,7 +56,7 @@ pub(in super::super) fn likeliest_meaning(word: &str, is_verbatim: bool) -> Stat
     }
 }
 
-impl<'s> Draft<'s> {
+impl<'s> MappingDraft<'s> {
     pub(super) fn find_status_meanings(&mut self) {
         self.open_status_object();
         let has_outcomes = self.column(Type).is_some_and(|column| {

@@ -7,7 +7,7 @@ use super::super::name_words::{is_listed, split_words};
 use super::super::record::{RawRecord, unquote};
 use super::super::result_words::looks_like_absence;
 use super::super::roles::FieldRole::{F, Id, Process};
-use super::Draft;
+use super::MappingDraft;
 
 /// Limits on what is examined. An object with many names is a map, and no record.
 const COLUMNS_MAX: usize = 64;
@@ -125,18 +125,18 @@ impl Column {
     }
 
     /// Returns what `operation` was invoked with.
-    pub(super) fn argument(&self, operation: &SampleOperation<'_>) -> Option<&str> {
+    pub(super) fn argument(&self, operation: &OperationRows<'_>) -> Option<&str> {
         self.cell(operation.first_row).filter(|it| *it != "-")
     }
 
     /// Returns what `operation` returned, unless that is a word for nothing.
-    pub(super) fn result(&self, operation: &SampleOperation<'_>) -> Option<&str> {
+    pub(super) fn result(&self, operation: &OperationRows<'_>) -> Option<&str> {
         self.cell(operation.last_row?).filter(|it| !looks_like_absence(&format!("\"{it}\"")))
     }
 }
 
 /// The rows of one operation. They are the same if the file has one row for each.
-pub(super) struct SampleOperation<'s> {
+pub(super) struct OperationRows<'s> {
     pub(super) first_row: usize,
     pub(super) last_row: Option<usize>,
     /// The file's name for the function.
@@ -145,7 +145,7 @@ pub(super) struct SampleOperation<'s> {
     pub(super) function: &'static str,
 }
 
-impl Draft<'_> {
+impl MappingDraft<'_> {
     pub(super) fn join_rows(&mut self) {
         let Some(functions) = self.column(F) else { return };
         let link = self.column(Id).or(self.column(Process));
@@ -156,13 +156,13 @@ impl Draft<'_> {
             let client = link.and_then(|it| it.cell(row));
             if !is_invocation {
                 if let Some(index) = pending.remove(&client) {
-                    let operation: &mut SampleOperation<'_> = &mut self.operations[index];
+                    let operation: &mut OperationRows<'_> = &mut self.operations[index];
                     operation.last_row = Some(row);
                 }
             } else if let Some(name) = functions.cell(row) {
                 pending.insert(client, self.operations.len());
                 let last_row = if is_paired { None } else { Some(row) };
-                self.operations.push(SampleOperation {
+                self.operations.push(OperationRows {
                     first_row: row,
                     last_row,
                     name,

@@ -5,7 +5,7 @@ use super::super::content::{DURATION_NAMES, is_named_like_time};
 use super::super::name_words::role_by_words;
 use super::super::roles::FieldRole::{Begin, End, Time};
 use super::table::Column;
-use super::{Draft, highest};
+use super::{MappingDraft, highest};
 
 /// From this many rows on, a trend in the values is no accident.
 const TREND_ROWS_MIN: usize = 8;
@@ -90,7 +90,7 @@ impl<'s> TimeColumn<'s> {
     }
 }
 
-impl<'s> Draft<'s> {
+impl<'s> MappingDraft<'s> {
     fn clocks(&self, columns: &[&'s Column]) -> Vec<TimeColumn<'s>> {
         let parsed = columns.iter().filter_map(|it| TimeColumn::parse(it, self.table.n_rows));
         parsed.filter(TimeColumn::could_be_clock).collect()

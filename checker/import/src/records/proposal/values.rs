@@ -4,9 +4,9 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::super::roles::FieldRole::{Argument, Expected, F, Key, New, Result, Value};
 use super::functions::{holds_steps, is_list};
-use super::table::{Column, SampleOperation};
+use super::table::{Column, OperationRows};
 use super::verbs::DataType;
-use super::{Draft, highest, share};
+use super::{MappingDraft, highest, share};
 
 const VALUE_WORDS: &str = "value val v data body payload content item element elem member members \
     message msg doc amount delta by price reply response seen observed written entered count total \
@@ -18,11 +18,14 @@ const OTHER_WORDS: &str = "key k pk path url name table tenant bucket bytes size
 /// A column may be the key if it has at most so many different values.
 const KEYS_MAX: usize = 100;
 
-fn is_update(operation: &SampleOperation<'_>) -> bool {
+/// So many more reads must agree with a key than with none.
+const KEY_READS_MIN: usize = 3;
+
+fn is_update(operation: &OperationRows<'_>) -> bool {
     matches!(operation.function, "write" | "append" | "add" | "enqueue" | "inc" | "dec")
 }
 
-fn is_query(operation: &SampleOperation<'_>) -> bool {
+fn is_query(operation: &OperationRows<'_>) -> bool {
     matches!(operation.function, "read" | "dequeue" | "contains") && operation.last_row.is_some()
 }
 
@@ -30,9 +33,9 @@ fn score_name(column: &Column) -> f64 {
     f64::from(column.has_word(VALUE_WORDS)) / 2.0 - f64::from(column.has_word(OTHER_WORDS))
 }
 
-impl<'s> Draft<'s> {
+impl<'s> MappingDraft<'s> {
     pub(super) fn find_values(&mut self) {
-        if !self.has_any(&[F, Value, Argument, Result])
+        if !self.has_any(&[F, Value, Argument])
             && let Some(column) = self.best_free(|it| holds_steps(it).then_some(()))
         {
             self.assign(Value, column);
@@ -41,6 +44,26 @@ impl<'s> Draft<'s> {
             self.find_argument_and_result();
         }
         self.find_operands_of_cas();
+        if self.data_type == Some(DataType::Register) && !self.has_any(&[Key]) {
+            self.find_key();
+        }
+    }
+
+    /// The key is the column under which clearly more reads return the latest value.
+    fn find_key(&mut self) {
+        let written = [Argument, New, Value].into_iter().find_map(|it| self.column(it));
+        let Some((written, read)) = written.zip(self.column(Result).or(self.column(Value))) else {
+            return;
+        };
+        let n_without = self.count_latest_reads(written, read, None);
+        let score = |column: &Column| {
+            let is_in_all = self.operations.iter().all(|it| column.cell(it.first_row).is_some());
+            let n_reads = self.count_latest_reads(written, read, Some(column));
+            (is_in_all && 4 * n_reads >= 5 * n_without + 4 * KEY_READS_MIN).then_some(n_reads)
+        };
+        if let Some(column) = self.best_free(score) {
+            self.assign(Key, column);
+        }
     }
 
     fn find_argument_and_result(&mut self) {
@@ -91,7 +114,7 @@ impl<'s> Draft<'s> {
     }
 
     /// Returns the share of the operations of one kind that have a text in `column`.
-    fn presence(&self, column: &Column, is_chosen: fn(&SampleOperation<'_>) -> bool) -> f64 {
+    fn presence(&self, column: &Column, is_chosen: fn(&OperationRows<'_>) -> bool) -> f64 {
         let chosen = self.operations.iter().filter(|it| is_chosen(it));
         share(chosen.clone().filter(|it| column.argument(it).is_some()).count(), chosen.count())
     }
@@ -185,7 +208,7 @@ impl<'s> Draft<'s> {
 
     /// Of the columns that only a `cas` has, the expected value is the one that was written before.
     fn find_operands_of_cas(&mut self) {
-        let is_cas: fn(&SampleOperation<'_>) -> bool = |it| it.function == "cas";
+        let is_cas: fn(&OperationRows<'_>) -> bool = |it| it.function == "cas";
         let Some(written) = [Argument, New, Value].into_iter().find_map(|it| self.column(it))
         else {
             return;

@@ -16,7 +16,7 @@ pub(super) enum DataType {
 use DataType::{Bank, Counter, Lock, Queue, Register, Set};
 
 /// The verbs with which any data type but a queue or a lock is read.
-const READS: &str = "read get select load lookup find fetch query retrieve view show deref";
+const READS: &str = "read get select load lookup find fetch query retrieve view show deref peek";
 
 /// Each data type's functions, with their verbs.
 const VERBS: [(DataType, &str, &str); 23] = [
