@@ -334,6 +334,12 @@ fn recheck_registers_with_inferred_start(
         _ => {
             let reason = "a value was read before any write of it was invoked";
             let finding = describe_conflict(reason, &[as_null, (format!("`{flag}`"), &rechecked)]);
+            // Reads that list what was written belong to another data type.
+            let is_collection = |text: &str| text.starts_with(['[', '{', '#']);
+            let mut writes = named(OpFunction::Write).map(|it| history.value(it.argument));
+            if is_collection(&first.value) && !writes.any(|it| is_collection(&it)) {
+                return result.withdrawn(finding);
+            }
             result.withdrawn(finding.with_remedy(assume_initial_value(&first.value)))
         }
     }

@@ -47,6 +47,9 @@ use crate::note::Note;
 use crate::transactions::IsolationLevel;
 use crate::verdict::Verdict;
 
+/// The verdict without a file's unknown fields is only quoted, so it is not worth a long search.
+const PREVIEW_CONFIGURATIONS_MAX: u64 = 200_000;
+
 /// Checks a history file in every way that it can be read, such as ordered by timestamp or by line.
 /// If the verdicts differ, the result is unknown and names the command-line option for each.
 /// A given `level` overrides the isolation level in the history's header.
@@ -70,7 +73,12 @@ pub fn check_and_choose_interpretation<'a>(
     if history.operations.is_empty() && history.header.iter().any(|it| it.has_only_drivers()) {
         return (check_history_with(history, traces, config), Cow::Borrowed(history));
     }
-    let checker = ReadingChecker { file, traces, config, level };
+    let mut config = *config;
+    if !file.omissions.gaps.fields.is_empty() {
+        let budget = &mut config.options.budget;
+        budget.configurations = budget.configurations.min(PREVIEW_CONFIGURATIONS_MAX);
+    }
+    let checker = ReadingChecker { file, traces, config: &config, level };
     let readings = readings_for_model(file, config.model);
     let labels = Vec::from_iter(readings.iter().map(|it| ReadingLabel::new(it)));
     let mut rewritten = vec![None; readings.len()];

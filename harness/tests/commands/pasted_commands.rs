@@ -6,7 +6,18 @@ use std::fs;
 use crate::common::{CapturedOutput, Squall, exit_code};
 
 /// Each file is correct with the first text in the place of `@`, and broken with the second.
-const FILES: [(&str, [&str; 2]); 15] = [
+const FILES: [(&str, [&str; 2]); 17] = [
+    (
+        "from,to,owner,action,lock,result\n1,2,a,acquire,x,ok\n3,4,b,acquire,@,ok\n5,6,a,release,x,ok\n\
+         7,8,b,release,@,ok\n9,10,b,acquire,x,ok\n",
+        ["y", "x"],
+    ),
+    (
+        r#"{"start":1,"end":2,"client":1,"kind":"txn","stmts":[["append","x",1]],"seen":[["append","x",1]]}
+{"start":3,"end":4,"client":2,"kind":"txn","stmts":[["r","x",null]],"seen":[["r","x",[@]]]}
+"#,
+        ["1", "1,1"],
+    ),
     // A status also counts beside a word for "completed", and if Squall knows some of its words.
     (
         "time,kind,actor,op,value,status\n1,req,a,enqueue,1,\n2,req,b,dequeue,,\n3,resp,a,enqueue,1,ok\n\
@@ -15,7 +26,8 @@ const FILES: [(&str, [&str; 2]); 15] = [
     ),
     (
         "time,event,client,op,value,rc\n1,invoke,a,write,1,\n2,complete,a,write,1,0\n\
-         3,invoke,a,cas,\"[7,8]\",\n4,complete,a,cas,\"[7,8]\",mismatch\n5,invoke,b,read,,\n6,complete,b,read,,@\n",
+         3,invoke,a,cas,\"[7,8]\",\n4,complete,a,cas,\"[7,8]\",mismatch\n5,invoke,b,read,,\n6,complete,b,read,,@\n\
+         7,invoke,a,read,,\n8,complete,a,read,1,0\n",
         ["timeout", "0"],
     ),
     (

@@ -115,7 +115,14 @@ impl TableFormat {
         let rows = leading_rows(head, separator);
         let (line, names) = &rows.windows(2).find(|two| have_same_columns(two))?[0];
         let is_name = |name: &String| name.parse::<f64>().is_err() && !is_function_name(name);
-        let is_header = names.iter().all(is_name);
+        // A column of locks may be called `lock`.
+        let below = || rows.iter().filter(|it| it.0 > *line).map(|it| &it.1);
+        let has_numbers = |column: &usize| {
+            below().all(|cells| cells.get(*column).is_some_and(|it| it.parse::<f64>().is_ok()))
+        };
+        let is_header = names.iter().all(is_name)
+            || names.iter().all(|it| it.starts_with(char::is_alphabetic))
+                && (0..names.len()).filter(has_numbers).count() > 1;
         let numbers = (1..=names.len()).map(|number| number.to_string());
         let (names, header) =
             if is_header { (names.clone(), *line) } else { (numbers.collect(), line - 1) };

@@ -27,9 +27,8 @@ pub(super) fn propose_times(
     for (field, times) in &timed {
         let name = field.name.as_str();
         let has_two_lines = times.iter().flatten().any(|[begin, end]| begin < end);
-        let is_duration = field.name_contains(&DURATION_NAMES)
-            || suffix_unit_ns(name).is_some()
-            || field.has_time_units();
+        let is_named = field.name_contains(&DURATION_NAMES) || suffix_unit_ns(name).is_some();
+        let is_duration = (is_named || field.has_time_units()) && known(Duration).is_none();
         let mut add_duration = |roles: &[(FieldRole, &str)]| {
             if is_duration {
                 let mut proposal = RoleProposal::new(roles);

@@ -3,7 +3,7 @@
 use rustc_hash::{FxHashMap, FxHashSet};
 use squall_history::History;
 use squall_history::micro_operations::parse_known_micro_ops;
-use squall_history::operation::{KeyId, OpFunction, Operation};
+use squall_history::operation::{KeyId, OpFunction, Operation, Outcome};
 use squall_history::values::ValueId;
 
 use super::super::columns::{FieldColumn, is_completed_read, written_value};
@@ -86,7 +86,12 @@ impl<'h> FieldColumn<'h> {
             return false;
         }
         let mut by_key: FxHashMap<Option<KeyId>, &str> = FxHashMap::default();
-        if self.present().all(|(it, value)| *by_key.entry(it.key).or_insert(value) == value) {
+        let mut successes = self.present().filter(|(it, _)| it.outcome == Outcome::Ok);
+        let is_status = self.name_contains(&["code", "status"])
+            && successes.next().is_some_and(|first| successes.all(|it| it.1 == first.1));
+        if is_status
+            || self.present().all(|(it, value)| *by_key.entry(it.key).or_insert(value) == value)
+        {
             return false;
         }
         // A lock's token is used by one holder. As a key, it would hide every second holder.

@@ -7,7 +7,7 @@ use super::super::functions::FunctionMap;
 use super::super::question::quote_name;
 use super::super::roles::FieldRole::{self, Argument, F, Key, Result, Type, Value};
 use super::super::synonyms::FUNCTIONS;
-use super::table::{Column, OperationRows};
+use super::table::{Column, SampledCall};
 use super::verbs::{DataType, has_verb};
 use super::{MappingDraft, highest, share};
 use crate::normalize::{is_batch_read, is_transaction_control};
@@ -138,7 +138,7 @@ impl<'s> MappingDraft<'s> {
         own.chain(self.free.iter().copied()).collect()
     }
 
-    fn returns_lists(&self, is_chosen: impl Fn(&OperationRows<'_>) -> bool) -> bool {
+    fn returns_lists(&self, is_chosen: impl Fn(&SampledCall<'_>) -> bool) -> bool {
         let columns = self.value_columns(&[Value, Result]);
         let mut chosen = self.operations.iter().filter(|it| is_chosen(it));
         chosen.any(|operation| {
@@ -163,22 +163,24 @@ impl<'s> MappingDraft<'s> {
             has(&["shared", "read", "reader", "r", "s"])
                 && has(&["exclusive", "write", "writer", "w", "x"])
         };
-        let is_priority = |column: &Column| {
-            column.has_word("priority prio pri score rank urgency delay") && column.n_distinct > 1
-        };
-        let name_of = |fits: &dyn Fn(&Column) -> bool| {
-            self.free.iter().find(|it| fits(it)).map(|it| quote_name(&it.name))
+        let varies = |column: &Column, names: &str| column.has_word(names) && column.n_distinct > 1;
+        let find = |fits: &dyn Fn(&Column) -> bool, what: &str| {
+            let name = quote_name(&self.free.iter().find(|it| fits(it))?.name);
+            Some(format!("{name} suggests {what}, which has no built-in model"))
         };
         self.proposal.obstacle = match self.data_type {
-            Some(DataType::Lock) => name_of(&has_modes).map(|name| {
-                format!("{name} suggests a read-write lock, which has no built-in model")
-            }),
+            Some(DataType::Lock) => find(&has_modes, "a read-write lock"),
+            Some(DataType::Counter) => {
+                find(&|it| varies(it, "direction sign negative"), "a counter with separate signs")
+            }
             Some(DataType::Queue) if self.takes_newest_first() => {
                 Some("the results suggest a stack, which has no built-in model".to_owned())
             }
-            Some(DataType::Queue) => name_of(&is_priority).map(|name| {
-                format!("{name} suggests a priority queue, which has no built-in model")
-            }),
+            Some(DataType::Queue) => find(
+                &|it| varies(it, "priority prio pri score rank urgency delay"),
+                "a priority queue",
+            )
+            .or_else(|| find(&|it| varies(it, "front head side"), "a double-ended queue")),
             _ => None,
         };
     }
@@ -186,7 +188,7 @@ impl<'s> MappingDraft<'s> {
     fn takes_newest_first(&self) -> bool {
         let Some(added) = self.column(Argument).or(self.column(Value)) else { return false };
         let Some(taken) = self.column(Result).or(self.column(Value)) else { return false };
-        let key = |it: &OperationRows<'_>| self.column(Key)?.cell(it.first_row);
+        let key = |it: &SampledCall<'_>| self.column(Key)?.cell(it.first_row);
         // An element that was lost, or that nobody saw leave, would stay in front of all others.
         let dequeues = self.operations.iter().filter(|it| it.function == "dequeue");
         let mut results = FxHashSet::from_iter(dequeues.map(|it| taken.result(it)));

@@ -27,7 +27,7 @@ use squall_history::vocabulary::FieldMeaning;
 
 pub(super) use self::clients::is_named_like_client;
 pub(super) use self::statuses::likeliest_meaning;
-use self::table::{Column, OperationRows, SampleTable};
+use self::table::{Column, SampleTable, SampledCall};
 use self::verbs::DataType;
 pub use self::verbs::guess_function;
 pub(super) use self::verbs::{has_verb, likeliest_function};
@@ -100,7 +100,7 @@ struct MappingDraft<'s> {
     roles: Vec<(FieldRole, &'s Column)>,
     /// The columns that have none yet.
     free: Vec<&'s Column>,
-    operations: Vec<OperationRows<'s>>,
+    operations: Vec<SampledCall<'s>>,
     data_type: Option<DataType>,
     proposal: MappingProposal,
 }

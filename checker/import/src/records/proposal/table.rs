@@ -125,18 +125,18 @@ impl Column {
     }
 
     /// Returns what `operation` was invoked with.
-    pub(super) fn argument(&self, operation: &OperationRows<'_>) -> Option<&str> {
+    pub(super) fn argument(&self, operation: &SampledCall<'_>) -> Option<&str> {
         self.cell(operation.first_row).filter(|it| *it != "-")
     }
 
     /// Returns what `operation` returned, unless that is a word for nothing.
-    pub(super) fn result(&self, operation: &OperationRows<'_>) -> Option<&str> {
+    pub(super) fn result(&self, operation: &SampledCall<'_>) -> Option<&str> {
         self.cell(operation.last_row?).filter(|it| !looks_like_absence(&format!("\"{it}\"")))
     }
 }
 
 /// The rows of one operation. They are the same if the file has one row for each.
-pub(super) struct OperationRows<'s> {
+pub(super) struct SampledCall<'s> {
     pub(super) first_row: usize,
     pub(super) last_row: Option<usize>,
     /// The file's name for the function.
@@ -156,18 +156,13 @@ impl MappingDraft<'_> {
             let client = link.and_then(|it| it.cell(row));
             if !is_invocation {
                 if let Some(index) = pending.remove(&client) {
-                    let operation: &mut OperationRows<'_> = &mut self.operations[index];
+                    let operation: &mut SampledCall<'_> = &mut self.operations[index];
                     operation.last_row = Some(row);
                 }
             } else if let Some(name) = functions.cell(row) {
                 pending.insert(client, self.operations.len());
                 let last_row = if is_paired { None } else { Some(row) };
-                self.operations.push(OperationRows {
-                    first_row: row,
-                    last_row,
-                    name,
-                    function: "",
-                });
+                self.operations.push(SampledCall { first_row: row, last_row, name, function: "" });
             }
         }
     }

@@ -2,9 +2,9 @@
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::super::roles::FieldRole::{Argument, Expected, F, Key, New, Result, Value};
+use super::super::roles::FieldRole::{Argument, Expected, Key, New, Result, Value};
 use super::functions::{holds_steps, is_list};
-use super::table::{Column, OperationRows};
+use super::table::{Column, SampledCall};
 use super::verbs::DataType;
 use super::{MappingDraft, highest, share};
 
@@ -21,11 +21,11 @@ const KEYS_MAX: usize = 100;
 /// So many more reads must agree with a key than with none.
 const KEY_READS_MIN: usize = 3;
 
-fn is_update(operation: &OperationRows<'_>) -> bool {
+fn is_update(operation: &SampledCall<'_>) -> bool {
     matches!(operation.function, "write" | "append" | "add" | "enqueue" | "inc" | "dec")
 }
 
-fn is_query(operation: &OperationRows<'_>) -> bool {
+fn is_query(operation: &SampledCall<'_>) -> bool {
     matches!(operation.function, "read" | "dequeue" | "contains") && operation.last_row.is_some()
 }
 
@@ -35,35 +35,57 @@ fn score_name(column: &Column) -> f64 {
 
 impl<'s> MappingDraft<'s> {
     pub(super) fn find_values(&mut self) {
-        if !self.has_any(&[F, Value, Argument])
-            && let Some(column) = self.best_free(|it| holds_steps(it).then_some(()))
-        {
-            self.assign(Value, column);
+        if !self.has_any(&[Value, Argument]) {
+            self.find_steps();
         }
         if !self.has_any(&[Value]) && !matches!(self.data_type, None | Some(DataType::Lock)) {
             self.find_argument_and_result();
         }
         self.find_operands_of_cas();
-        if self.data_type == Some(DataType::Register) && !self.has_any(&[Key]) {
+        if self.data_type == Some(DataType::Register) {
             self.find_key();
         }
     }
 
-    /// The key is the column under which clearly more reads return the latest value.
+    /// Transactions may have their steps twice: as they were sent, and with their results.
+    fn find_steps(&mut self) {
+        let columns = Vec::from_iter(self.free.iter().copied().filter(|it| holds_steps(it)));
+        match columns[..] {
+            [sent, returned] if !self.has_any(&[Result]) => {
+                self.assign(Argument, sent);
+                self.assign(Result, returned);
+            }
+            [steps, ..] => self.assign(Value, steps),
+            [] => {}
+        }
+    }
+
+    /// The key, or its second part, is the column under which clearly more reads return the latest value.
     fn find_key(&mut self) {
         let written = [Argument, New, Value].into_iter().find_map(|it| self.column(it));
         let Some((written, read)) = written.zip(self.column(Result).or(self.column(Value))) else {
             return;
         };
-        let n_without = self.count_latest_reads(written, read, None);
+        let keys = Vec::from_iter(self.roles.iter().filter(|it| it.0 == Key).map(|it| it.1));
+        if keys.len() > 1 {
+            return;
+        }
+        let known = keys.first().copied();
+        let n_without = self.count_latest_reads(written, read, [known, None]);
         let score = |column: &Column| {
             let is_in_all = self.operations.iter().all(|it| column.cell(it.first_row).is_some());
-            let n_reads = self.count_latest_reads(written, read, Some(column));
-            (is_in_all && 4 * n_reads >= 5 * n_without + 4 * KEY_READS_MIN).then_some(n_reads)
+            // Replicas that each serve their own data are a bug.
+            if !is_in_all || column.has_word("node host server replica endpoint pod ip") {
+                return None;
+            }
+            let n_reads = self.count_latest_reads(written, read, [known, Some(column)]);
+            (4 * n_reads >= 5 * n_without + 4 * KEY_READS_MIN).then_some(n_reads)
         };
-        if let Some(column) = self.best_free(score) {
-            self.assign(Key, column);
+        let Some(column) = self.best_free(score) else { return };
+        if let Some(known) = known.filter(|it| !self.mapping.mentions(&it.name)) {
+            self.assign(Key, known);
         }
+        self.assign(Key, column);
     }
 
     fn find_argument_and_result(&mut self) {
@@ -114,7 +136,7 @@ impl<'s> MappingDraft<'s> {
     }
 
     /// Returns the share of the operations of one kind that have a text in `column`.
-    fn presence(&self, column: &Column, is_chosen: fn(&OperationRows<'_>) -> bool) -> f64 {
+    fn presence(&self, column: &Column, is_chosen: fn(&SampledCall<'_>) -> bool) -> f64 {
         let chosen = self.operations.iter().filter(|it| is_chosen(it));
         share(chosen.clone().filter(|it| column.argument(it).is_some()).count(), chosen.count())
     }
@@ -177,7 +199,8 @@ impl<'s> MappingDraft<'s> {
             let columns = self.free.iter().filter(is_other).filter(|it| it.n_distinct <= KEYS_MAX);
             keys.extend(columns.map(|it| Some(*it)));
         }
-        let n_latest = keys.into_iter().map(|key| self.count_latest_reads(argument, result, key));
+        let n_latest =
+            keys.into_iter().map(|key| self.count_latest_reads(argument, result, [key, None]));
         let n_agreements = n_latest.max().unwrap_or(0) + matches.len();
         share(n_agreements, 2 * results.len())
     }
@@ -187,13 +210,13 @@ impl<'s> MappingDraft<'s> {
         &self,
         argument: &Column,
         result: &Column,
-        key: Option<&Column>,
+        key_parts: [Option<&Column>; 2],
     ) -> usize {
         let mut latest = FxHashMap::default();
         let mut changed = FxHashSet::default();
         let mut n_reads = 0;
         for operation in &self.operations {
-            let key = key.and_then(|it| it.cell(operation.first_row));
+            let key = key_parts.map(|part| part?.cell(operation.first_row));
             if is_update(operation) {
                 let value = argument.argument(operation);
                 if latest.insert(key, value).is_some_and(|old| old != value) {
@@ -208,7 +231,7 @@ impl<'s> MappingDraft<'s> {
 
     /// Of the columns that only a `cas` has, the expected value is the one that was written before.
     fn find_operands_of_cas(&mut self) {
-        let is_cas: fn(&OperationRows<'_>) -> bool = |it| it.function == "cas";
+        let is_cas: fn(&SampledCall<'_>) -> bool = |it| it.function == "cas";
         let Some(written) = [Argument, New, Value].into_iter().find_map(|it| self.column(it))
         else {
             return;

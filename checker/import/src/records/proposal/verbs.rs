@@ -28,7 +28,7 @@ const VERBS: [(DataType, &str, &str); 23] = [
     (Register, "cas", "cas"),
     (Register, "append", "append"),
     (Counter, "read", READS),
-    (Counter, "read", "count total"),
+    (Counter, "read", "count total value"),
     (Counter, "inc", "inc increment incrby hincrby incrementandget addandget add update bump"),
     (Counter, "dec", "dec decrement decrby decrementandget subtract"),
     (Counter, "write", "write reset"),
