@@ -34,8 +34,8 @@ impl Drop for Server {
 
 const GATE: &str = r#"squall_gate = 1
 [[check]]
-name = "too slow"
-run  = "raft --time 3s --faults kill"
+name = "stale reads"
+run  = "quorum --r 1 --w 1 --time 3s"
 runs = 1
 max_outage_ms = 1
 "#;
