@@ -35,7 +35,7 @@ impl Drop for Server {
 const GATE: &str = r#"squall_gate = 1
 [[check]]
 name = "stale reads"
-run  = "quorum --r 1 --w 1 --time 3s"
+run  = "quorum --r 1 --w 1 --time 10s"
 runs = 1
 max_outage_ms = 1
 "#;
@@ -43,7 +43,7 @@ max_outage_ms = 1
 fn make_results(squall: &Squall) {
     std::fs::write(squall.dir().join("gate.toml"), GATE).expect("the gate can be saved");
     for (line, codes) in [
-        ("run quorum --r 1 --w 1 --time 3s --seed 1 --out site", &[1][..]),
+        ("run quorum --r 1 --w 1 --time 10s --seed 1 --out site", &[1][..]),
         ("run raft --time 3s --faults kill --seed 1 --out site", &[0]),
         ("fuzz quorum --runs 2 --seed 1 --out site/night -- --r 1 --w 1 --time 3s", &[1]),
         ("fuzz raft --runs 2 --seed 1 --shard 1/2 --out site/shard -- --time 3s", &[0, 2]),
