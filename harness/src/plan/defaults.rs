@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use super::{LASTING_KEYS_DEFAULT, NodeBinding, RunPlan, RunTiming, RunWorkload};
-use crate::stores::{SystemPlan, quorum};
+use crate::stores::SystemPlan;
 
 /// Default of `--time`.
 const DEFAULT_TIME_MS: u64 = 15_000;
@@ -76,19 +76,8 @@ impl RunPlan {
             single if !has_seed("/workload".into()) => single.set_seed(self.seed),
             _ => {}
         }
-        if let SystemPlan::Quorum(settings) = &mut self.system {
-            let is_omitted =
-                |field: &str| document.pointer(&format!("/system/quorum/{field}")).is_none();
-            if is_omitted("n") {
-                settings.n = quorum::default_replicas(settings.nodes);
-            }
-            let quorum = quorum::default_quorum(settings.n);
-            for (setting, field) in [(&mut settings.r, "r"), (&mut settings.w, "w")] {
-                if is_omitted(field) {
-                    *setting = quorum;
-                }
-            }
-        }
+        let settings = &document["system"][self.system.name()];
+        self.system.fill_omitted_settings(|name| settings.get(name).is_none());
         self.fill_missing_node_orders();
     }
 
@@ -109,6 +98,7 @@ mod tests {
     use squall_nemeses::disk::DurabilityRules;
 
     use super::*;
+    use crate::stores::quorum;
 
     /// A minimal hand-written plan.
     const MINIMAL_PLAN: &str = r#"

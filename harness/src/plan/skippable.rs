@@ -7,7 +7,6 @@ use squall_checker::history::History;
 use squall_checker::history::parts::skipped_workloads;
 
 use super::RunPlan;
-use crate::stores::cluster_file::StoreGuarantee;
 
 /// Returns the end of the name under which a history lists a workload that lacked `operation`.
 pub(crate) fn skipped_operation_suffix(operation: &str) -> String {
@@ -23,8 +22,7 @@ impl RunPlan {
 
     /// Returns whether the cluster file's `promises` table has an entry for `workload`.
     pub(crate) fn names_workload(&self, workload: &str) -> bool {
-        let Some(file) = self.system.file() else { return false };
-        matches!(&file.cluster.promises, StoreGuarantee::Each(each) if each.contains_key(workload))
+        self.system.settings().promise_for(workload).is_listed
     }
 
     /// Requires all operations but those that the run with this `history` skipped.

@@ -90,14 +90,9 @@ impl ClusterRun {
     /// Watches the ports of a cluster that is starting. Returns the error that ends the run if the file
     /// surely lacks `localhost_ports`, and only prints the line if the store may still be starting.
     pub(super) async fn watch_for_localhost_ports(&self) -> String {
-        let Some(settings) = self.pool.plan.system.file() else {
-            return pending().await;
-        };
-        let file = &settings.cluster;
-        if file.has_roles()
-            || !self.cluster.services().is_empty()
-            || !file.ports_by_node().is_empty()
-        {
+        let system = &self.pool.plan.system;
+        let setup = system.node_setup();
+        if !setup.may_need_localhost_ports {
             return pending().await;
         }
         let mut last = None;
@@ -107,7 +102,7 @@ impl ClusterRun {
             let listeners = Vec::from_iter(
                 self.cluster.members().iter().map(|it| self.cluster.listeners_of(&it.id)),
             );
-            let proposal = propose_ports(&listeners, file.port);
+            let proposal = propose_ports(&listeners, system.port());
             if proposal != last {
                 last = proposal;
                 since = Instant::now();
@@ -117,7 +112,7 @@ impl ClusterRun {
                 let remedy =
                     format!("{PROPOSAL_HEAD}the cluster file, above the first table:\n  {line}");
                 // With `ready`, only some nodes may serve clients.
-                if is_certain && file.ready.is_none() {
+                if is_certain && !setup.has_ready_command {
                     return format!(
                         "each node listens on ports of its own, as on one machine\n{remedy}"
                     );

@@ -13,6 +13,7 @@ use crate::plan::RunPlan;
 use crate::results::RunDirectory;
 use crate::stores::SystemPlan;
 use crate::stores::cluster_file::{ClusterService, MountLayout};
+use crate::stores::spec::HostNameSource;
 
 /// The default name of the directory of all runs.
 const RESULTS_DIR: &str = "results";
@@ -29,7 +30,10 @@ pub(super) fn service_endpoints(services: &[ClusterService]) -> ServiceEndpoints
 /// Defines the user `node`, and the host names of all nodes and services. With services, images
 /// or drivers, it also starts the name servers.
 pub(super) fn define_names(network: &SandboxNetwork, system: &SystemPlan) -> Result<()> {
-    let Some(file) = system.file() else { return Ok(()) };
+    let setup = system.node_setup();
+    if setup.host_names == HostNameSource::Nowhere {
+        return Ok(());
+    }
     let services = system.services();
     let names_of = |end: &NetworkEndpoint| {
         let own = services.iter().filter(|it| it.id == end.id).flat_map(|it| it.host_names());
@@ -46,14 +50,14 @@ pub(super) fn define_names(network: &SandboxNetwork, system: &SystemPlan) -> Res
     let hosts = lines.clone().map(|(names, address)| (&**names, *address));
     let mut hosts = user::hosts_file(hosts);
     // Only the ports of 127.0.0.1 are forwarded. The relay has no IPv6 addresses.
-    if !file.cluster.ports_by_node().is_empty() || runtime_dir::is_in_unconfined_run() {
+    if !setup.localhost_ports.is_empty() || runtime_dir::is_in_unconfined_run() {
         hosts = hosts.replace("::1 localhost\n", "");
     }
     if runtime_dir::is_in_unconfined_run() {
         return unconfined::network::define_hosts(&hosts);
     }
     user::mount_etc_files(hosts).context("cannot set up user and host names in the sandbox")?;
-    if services.is_empty() && file.cluster.images().is_empty() && file.cluster.driver().is_none() {
+    if setup.host_names == HostNameSource::HostsFile {
         return Ok(());
     }
     let mut records = DnsRecords::new();
@@ -76,15 +80,15 @@ pub(super) struct RunVolumes {
 impl RunVolumes {
     /// Creates the volumes. Call it before the sandbox replaces the host's files in `/etc`.
     pub(super) fn create(plan: &RunPlan, run_dir: &RunDirectory) -> Result<RunVolumes> {
-        let Some(file) = plan.system.file() else { return Ok(RunVolumes::default()) };
-        let (dir, layout) = (run_dir.nodes().join(VOLUMES_DIR), file.mount_layout());
+        let commands = plan.system.own_commands();
         // A mount of the whole project must not copy this run or earlier ones.
         let root = run_dir.root().canonicalize()?;
         let above = root.ancestors().enumerate();
         let results = above.filter(|(level, it)| *level < 2 || it.ends_with(RESULTS_DIR));
-        let beside = file.files.join(RESULTS_DIR).canonicalize();
+        let beside = commands.directory().join(RESULTS_DIR).canonicalize();
         let skipped: Vec<PathBuf> = results.map(|(_, it)| it.to_owned()).chain(beside).collect();
-        let volumes = RunVolumes { dir, layout };
+        let volumes =
+            RunVolumes { dir: run_dir.nodes().join(VOLUMES_DIR), layout: commands.mounts() };
         for source in &volumes.layout.sources {
             source.create(&volumes.dir, &skipped)?;
         }

@@ -57,19 +57,12 @@ pub(super) fn load_custom_faults(
     run_dir: &RunDirectory,
     members: &[Member],
 ) -> anyhow::Result<Option<CustomFaultRunner>> {
-    match plan.system.file() {
-        Some(settings) if !settings.cluster.fault.is_empty() => {
-            let program = super::read_tested_program_info(run_dir)?;
-            settings
-                .build_custom_fault_runner(
-                    members,
-                    program.as_ref(),
-                    plan.workload.sql_shape().is_some(),
-                )
-                .map(Some)
-        }
-        _ => Ok(None),
+    if plan.system.own_faults().names().is_empty() {
+        return Ok(None);
     }
+    let program = super::read_tested_program_info(run_dir)?;
+    let has_row_table = plan.workload.sql_shape().is_some();
+    plan.system.own_commands().fault_runner(members, program.as_ref(), has_row_table).map(Some)
 }
 
 impl ClusterRun {

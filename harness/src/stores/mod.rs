@@ -14,6 +14,7 @@ mod http;
 pub(crate) mod identity;
 pub(crate) mod known;
 pub(crate) mod maelstrom;
+mod own_commands;
 pub(crate) mod program;
 mod protocols;
 pub(crate) mod quorum;
@@ -53,6 +54,7 @@ use self::capabilities::Lacking;
 pub(crate) use self::capabilities::{
     ClientSetup, Leadership, Membership, NodeCertificates, NodeHosting, NodeInspection,
 };
+pub(crate) use self::own_commands::OwnCommands;
 pub(crate) use self::settings::{OwnFaults, StoreProgram, SystemPlan, SystemSettings};
 use crate::host::download::is_executable;
 use crate::host::sandbox::launch::NodeCommandLine;

@@ -12,7 +12,7 @@ use super::capabilities::Lacking;
 use super::cluster_file::{ClusterFileSettings, DriverTable};
 use super::program::{self, TestedProgram};
 use super::spec::{DURABILITY_AND_CLOCK_KINDS, NodeSetup, StoreSpec, WorkloadPromise};
-use super::{System, cluster_file, etcd, quorum, raft};
+use super::{OwnCommands, System, cluster_file, etcd, quorum, raft};
 
 /// The program that a store's nodes run.
 pub(crate) trait StoreProgram {
@@ -47,7 +47,7 @@ pub(crate) trait StoreProgram {
 
 /// The faults that a store injects with commands of its own. Each default is the answer of one that has
 /// none.
-pub(crate) trait OwnFaults {
+pub(crate) trait OwnFaults: Sync {
     fn names(&self) -> Vec<&str> {
         Vec::new()
     }
@@ -64,6 +64,11 @@ pub(crate) trait OwnFaults {
 
     /// Returns whether `kind` is over once its command has ended.
     fn is_instantaneous(&self, _kind: &str) -> bool {
+        false
+    }
+
+    /// Returns whether the command of `kind` runs for a node, and not for the whole cluster.
+    fn targets_nodes(&self, _kind: &str) -> bool {
         false
     }
 
@@ -102,6 +107,10 @@ pub(crate) trait SystemSettings: StoreProgram {
         &Lacking
     }
 
+    fn own_commands(&self) -> &dyn OwnCommands {
+        &Lacking
+    }
+
     /// Returns the features that faults rely on, whatever the host machine. Planning asks this for each
     /// fault, for which the whole description would take too long.
     fn capabilities(&self) -> Vec<Capability>;
@@ -110,6 +119,7 @@ pub(crate) trait SystemSettings: StoreProgram {
         WorkloadPromise {
             is_claimed: true,
             is_omitted: false,
+            is_listed: false,
             isolation_level: self.spec().isolation_level,
             settings: WorkloadSettings::default(),
         }
@@ -180,9 +190,13 @@ impl SystemPlan {
         self.settings().own_faults()
     }
 
+    pub(crate) fn own_commands(&self) -> &dyn OwnCommands {
+        self.settings().own_commands()
+    }
+
     /// Returns the commands that send requests of their own, if the store has any.
     pub(crate) fn driver(&self) -> Option<&DriverTable> {
-        self.file()?.cluster.driver()
+        self.own_commands().driver()
     }
 
     /// Returns false if only drivers send requests, so that Squall sees none of them.
@@ -190,8 +204,8 @@ impl SystemPlan {
         self.file().is_none_or(|file| file.cluster.has_client())
     }
 
-    /// Returns the user's file, for code that locates, changes, packs or shows it, or that runs its
-    /// commands. A decision about the store belongs in [`StoreSpec`].
+    /// Returns the user's file, for code that locates, edits, packs or shows that document. A
+    /// decision about the store belongs in [`StoreSpec`].
     pub(crate) fn file(&self) -> Option<&ClusterFileSettings> {
         match self {
             SystemPlan::ClusterFile(file) => Some(file),
@@ -212,6 +226,20 @@ impl SystemPlan {
             SystemPlan::Raft(settings) => settings.nodes = nodes,
             SystemPlan::Etcd(settings) => settings.nodes = nodes,
             SystemPlan::ClusterFile(settings) => settings.nodes = nodes,
+        }
+    }
+
+    /// Fills in the defaults that depend on other settings. `is_omitted` takes the name of a setting.
+    pub(crate) fn fill_omitted_settings(&mut self, is_omitted: impl Fn(&str) -> bool) {
+        let SystemPlan::Quorum(settings) = self else { return };
+        if is_omitted("n") {
+            settings.n = quorum::default_replicas(settings.nodes);
+        }
+        if is_omitted("r") {
+            settings.r = quorum::default_quorum(settings.n);
+        }
+        if is_omitted("w") {
+            settings.w = quorum::default_quorum(settings.n);
         }
     }
 

@@ -11,6 +11,7 @@ use squall_nemeses::disk::DurabilityRules;
 use squall_workloads::ClientFunction;
 
 use super::client::NodeBinding;
+use super::cluster_file::setting_table::ChosenSettings;
 use super::cluster_file::upgrade_table::UpgradeTable;
 use super::cluster_file::{LogSection, OptionalOperation};
 use super::quorum::QuorumSettings;
@@ -84,6 +85,10 @@ pub(crate) struct StoreSpec {
     /// Whether a healthy node that does not lead may refuse all requests.
     pub(crate) followers_may_refuse_requests: bool,
     pub(crate) stale_reads: Option<StaleReadOption>,
+    /// Names a setting for which the store promises less than the run checks.
+    pub(crate) overruled_setting: Option<String>,
+    /// The values of the settings that the store declares, and that `--set` chooses.
+    pub(crate) chosen_settings: ChosenSettings,
 
     pub(crate) user_defined_fault_kinds: Vec<&'static FaultInfo>,
     /// Which file system operations the store assumes to survive a power failure.
@@ -123,6 +128,11 @@ pub(crate) struct ChangeFeedSupport {
 pub(crate) struct NodeSetup {
     /// The ports of 127.0.0.1 that lead to each node.
     pub(crate) localhost_ports: BTreeMap<String, Vec<u16>>,
+    /// Whether the nodes may turn out to need such ports, although the store lists none.
+    pub(crate) may_need_localhost_ports: bool,
+    /// Whether a command, and not an open port, says when a node is ready.
+    pub(crate) has_ready_command: bool,
+    pub(crate) host_names: HostNameSource,
     /// Whether the other nodes join the first one.
     pub(crate) has_joiners: bool,
     /// Whether a new member is started before it is added.
@@ -134,6 +144,17 @@ pub(crate) struct NodeSetup {
     pub(crate) setup_signal_timeout: Option<Duration>,
     /// Whether all that the set-up has written is made durable.
     pub(crate) flushes_after_setup: bool,
+}
+
+/// Where nodes look up each other's names.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum HostNameSource {
+    /// They use only addresses.
+    #[default]
+    Nowhere,
+    HostsFile,
+    /// Images, services and drivers may have resolvers that do not read `/etc/hosts`.
+    HostsFileAndDns,
 }
 
 /// How a store keeps its replicas consistent.
@@ -173,6 +194,8 @@ pub(crate) struct WorkloadPromise {
     pub(crate) is_claimed: bool,
     /// Whether the cluster file says nothing about it, not even `nothing`.
     pub(crate) is_omitted: bool,
+    /// Whether a table of promises has an entry for it.
+    pub(crate) is_listed: bool,
     pub(crate) isolation_level: Option<String>,
     /// Such as the model, or the lease of a lock.
     pub(crate) settings: WorkloadSettings,
@@ -227,6 +250,8 @@ impl StoreSpec {
             writes_supersede_siblings: false,
             followers_may_refuse_requests: false,
             stale_reads: None,
+            overruled_setting: None,
+            chosen_settings: ChosenSettings::new(),
             user_defined_fault_kinds: Vec::new(),
             disk_rules: DurabilityRules::PosixStrict,
             claims_any_disk_rules: false,

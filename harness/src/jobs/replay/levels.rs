@@ -95,7 +95,7 @@ pub(crate) fn plan_for_replay_level(
             let mut plan =
                 read_plan(&generated.ok_or_else(|| refuse("this run has no plan.json"))?)?;
             // Run the commands that the user was shown, from the directory that was chosen.
-            if [&plan, recorded_plan].iter().any(|it| it.system.file().is_some()) {
+            if [&plan, recorded_plan].iter().any(|it| it.system.spec().is_managed_by_commands) {
                 plan.system = recorded_plan.system.clone();
             }
             Ok(RunPlan { network: recorded_plan.network, ..plan })

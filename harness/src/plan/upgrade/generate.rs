@@ -11,7 +11,7 @@ use super::UpgradeStep::{CatchUp, CrashNextStart, Faults, Read, Restart, Switch}
 use super::UpgradeVariant::{Calm, Crash, FullStop, Mixed};
 use super::{
     NodeVersion, StageName, SwitchedNodes, UpgradePlan, UpgradeStage, UpgradeStep, UpgradeVariant,
-    cluster_dir, switch_ms,
+    switch_ms,
 };
 use crate::plan::omission_reason;
 use crate::plan::schedule::episode::mix::{claimed_kinds, survives_concurrent_kills};
@@ -184,7 +184,7 @@ impl<'a> UpgradedStore<'a> {
     fn stored_path(&self) -> PathBuf {
         let path = std::path::absolute(self.from).ok().filter(|it| it.exists());
         let path = path.unwrap_or_else(|| self.from.to_owned());
-        path.strip_prefix(cluster_dir(self.system)).unwrap_or(&path).to_owned()
+        path.strip_prefix(self.system.own_commands().directory()).unwrap_or(&path).to_owned()
     }
 }
 

@@ -9,7 +9,7 @@ pub(crate) mod generate;
 mod tests;
 pub(crate) mod versions;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -175,7 +175,7 @@ impl UpgradePlan {
 
     /// Returns the old program in the form of `--upgrade-from`.
     pub(crate) fn old_program(&self, system: &SystemPlan) -> PathBuf {
-        let beside = cluster_dir(system).join(&self.from);
+        let beside = system.own_commands().directory().join(&self.from);
         if beside.exists() { beside } else { self.from.clone() }
     }
 
@@ -195,10 +195,6 @@ impl UpgradePlan {
         };
         self.stages.iter().map(of_stage).sum()
     }
-}
-
-fn cluster_dir(system: &SystemPlan) -> &Path {
-    system.file().map_or(Path::new(""), |file| &file.files)
 }
 
 /// Estimates the time of one restart.

@@ -13,7 +13,6 @@ use crate::report::stats::FaultStats;
 use crate::report::witness::files::decisive_transactions;
 use crate::report::witness::find_conflicting_operations;
 use crate::stores::SystemPlan;
-use crate::stores::cluster_file::ClusterFile;
 use crate::stores::quorum::{QuorumSettings, VersionSchemeOption};
 
 /// Explanation of an anomaly that the store's configuration permits.
@@ -81,16 +80,17 @@ pub(in crate::report) fn find_permissive_setting(
         has_clock_faults: faults.iter().any(|it| it.kind == "clock" && it.bit),
     };
     let is_stale = seen.has_missed_write && !seen.has_lost_writes;
-    if let Some(file) = system.file() {
-        return advise_on_cluster_file(&file.cluster, is_stale);
-    }
     let spec = system.spec();
     if let Some(quorums) = spec.quorums().filter(|it| it.bug.is_none() && seen.has_missed_write) {
         return advise_on_quorums(quorums, &seen);
     }
-    let option = spec.stale_reads?;
-    let applies = is_stale && (seen.has_clock_faults || !option.needs_clock_faults);
-    applies.then(|| ConfigurationAdvice::new(option.allows, option.remedy))
+    if let Some(option) = spec.stale_reads
+        && is_stale
+        && (seen.has_clock_faults || !option.needs_clock_faults)
+    {
+        return Some(ConfigurationAdvice::new(option.allows, option.remedy));
+    }
+    Some(ConfigurationAdvice::new(spec.overruled_setting?, "another value, or a weaker --promises"))
 }
 
 fn advise_on_quorums(
@@ -136,15 +136,4 @@ fn advise_on_quorums(
     }
     (!reasons.is_empty())
         .then(|| ConfigurationAdvice::new(reasons.join("; "), remedies.join(" and ")))
-}
-
-fn advise_on_cluster_file(file: &ClusterFile, is_stale: bool) -> Option<ConfigurationAdvice> {
-    if is_stale && file.reads_replicas() {
-        return Some(ConfigurationAdvice::new(
-            "replica_reads=on sends reads to replicas, which may lag",
-            "--set replica_reads=off",
-        ));
-    }
-    let setting = file.describe_overruled_setting()?;
-    Some(ConfigurationAdvice::new(setting, "another value, or a weaker --promises"))
 }

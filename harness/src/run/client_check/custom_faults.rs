@@ -13,16 +13,16 @@ impl ClientSelfTest<'_> {
         plan: &RunPlan,
         runner: &CustomFaultRunner,
     ) -> Vec<SelfTestStep> {
-        let Some(settings) = plan.system.file() else { return Vec::new() };
+        let faults = plan.system.own_faults();
         // As in a run, the first try goes to the role that matters most.
         let roles = FaultAim::each_role(&plan.system);
         let mut steps = Vec::new();
-        for (name, fault) in &settings.cluster.fault {
-            if settings.cluster.disclaims.contains(name) {
+        for name in faults.names() {
+            if faults.disclaims(name) {
                 continue;
             }
-            let node = roles[0].role.nodes.last().filter(|_| fault.targets_nodes());
-            let target = (name.as_str(), node.map_or("", String::as_str));
+            let node = if faults.targets_nodes(name) { roles[0].role.nodes.last() } else { None };
+            let target = (name, node.map_or("", String::as_str));
             let result = self.try_custom_fault(runner, target).await;
             let result = result.err().unwrap_or(SelfTestOutcome::Fine);
             steps.push(SelfTestStep { tried: format!("the custom fault `{name}` works"), result });

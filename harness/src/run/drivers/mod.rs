@@ -60,15 +60,15 @@ impl<'a> RunDrivers<'a> {
         let (stop_signal, assertions) = (pool.switch.clone(), Arc::clone(&pool.assertions));
         let copies = DriverCopies { progress, tests, stop_signal, assertions };
         let mut drivers = RunDrivers { pool, context, cluster, copies, tasks, first_reaction };
-        let Some(file) = pool.plan.system.file() else { return Ok(drivers) };
-        let Some(table) = file.cluster.driver() else { return Ok(drivers) };
+        let commands = pool.plan.system.own_commands();
+        let Some(table) = commands.driver() else { return Ok(drivers) };
         let context = Arc::new(DriverContext {
             table: table.clone(),
             environment: system.hosting().command_environment(members),
-            files: file.files.clone(),
+            files: commands.directory().to_owned(),
             dir: RunDirectory::from_path(std::path::absolute(dir.root())?),
             run_seed: pool.plan.seed,
-            is_sandboxed: !file.cluster.describes_existing_cluster(),
+            is_sandboxed: !pool.plan.system.is_existing_cluster(),
             assertions: Arc::clone(&pool.assertions),
             history: pool.history.clone(),
             responses: Default::default(),

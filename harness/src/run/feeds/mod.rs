@@ -53,14 +53,11 @@ impl FeedTasks {
         let (draining, is_draining) = watch::channel(false);
         let (is_opening, opening) = mpsc::channel(1);
         let mut tasks = JoinSet::new();
-        let Some(settings) = plan.system.file() else {
-            return Ok(FeedTasks { all_opened: opening, draining, tasks });
-        };
         if plan.feeds > 0 {
             let program = read_tested_program_info(run_dir)?;
             let log = run_dir.client_log();
             let programs =
-                Arc::new(settings.build_change_feed_command(members, (program.as_ref(), log))?);
+                Arc::new(plan.system.own_commands().change_feed(members, program.as_ref(), log)?);
             let nodes: Arc<[String]> = members.iter().map(|member| member.id.clone()).collect();
             for number in 0..plan.feeds {
                 // Each feed has its own RNG stream, which nothing else uses.

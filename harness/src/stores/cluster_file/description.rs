@@ -1,18 +1,33 @@
 //! Translates a cluster file into the plain description that the rest of Squall decides from.
 
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
 use squall_nemeses::disk::DurabilityRules;
 
 use super::guarantee::FEED;
 use super::settings::intern;
-use super::{ClusterFile, ClusterFileSettings, RequestTransport};
-use crate::stores::OwnFaults;
+use super::{
+    ChangeFeedCommand, ClusterFile, ClusterFileSettings, CustomFaultRunner, DriverTable,
+    MountLayout, RequestTransport,
+};
 use crate::stores::client::NodeBinding;
+use crate::stores::program::TestedProgram;
 use crate::stores::recovery_times::StoreRecoveryTimes;
-use crate::stores::spec::{ChangeFeedSupport, NodeSetup, StoreSpec};
+use crate::stores::spec::{
+    ChangeFeedSupport, HostNameSource, NodeSetup, StaleReadOption, StoreSpec,
+};
+use crate::stores::{Member, OwnCommands, OwnFaults};
 
 /// Default minimum time between faults, used if the cluster file does not say how long the store
 /// takes to recover. Some stores take seconds to elect a leader.
 const DEFAULT_SETTLE_MS: u64 = 3_000;
+
+const REPLICA_READS: StaleReadOption = StaleReadOption {
+    allows: "replica_reads=on sends reads to replicas, which may lag",
+    remedy: "--set replica_reads=off",
+    needs_clock_faults: false,
+};
 
 impl ClusterFileSettings {
     pub(super) fn describe_store(&self) -> StoreSpec {
@@ -53,6 +68,9 @@ impl ClusterFileSettings {
             isolation_level: self.cluster.current_isolation_level(),
             register_guarantees: self.register_guarantees(),
             followers_may_refuse_requests: self.followers_may_refuse_requests(&roles),
+            stale_reads: self.cluster.reads_replicas().then_some(REPLICA_READS),
+            overruled_setting: self.cluster.describe_overruled_setting(),
+            chosen_settings: self.cluster.current_settings(),
             user_defined_fault_kinds: self.cluster.custom_fault_kinds(),
             // Most databases expect a journalling file system.
             disk_rules: self.cluster.disk_rules.unwrap_or(DurabilityRules::Ext4Ordered),
@@ -89,8 +107,20 @@ impl ClusterFileSettings {
 
     pub(super) fn describe_node_setup(&self) -> NodeSetup {
         let file = &self.cluster;
+        let localhost_ports = file.ports_by_node();
+        let has_services = !file.services().is_empty();
+        let needs_dns = has_services || !file.images().is_empty() || file.driver().is_some();
         NodeSetup {
-            localhost_ports: file.ports_by_node(),
+            may_need_localhost_ports: localhost_ports.is_empty()
+                && !file.has_roles()
+                && !has_services,
+            localhost_ports,
+            has_ready_command: file.ready.is_some(),
+            host_names: if needs_dns {
+                HostNameSource::HostsFileAndDns
+            } else {
+                HostNameSource::HostsFile
+            },
             has_joiners: file.first_run.is_some(),
             starts_before_join: file.start_before_join,
             log: file.log.clone(),
@@ -118,7 +148,52 @@ impl OwnFaults for ClusterFile {
         self.fault.get(kind).is_some_and(|fault| fault.end.is_none()) && !self.is_held(kind)
     }
 
+    fn targets_nodes(&self, kind: &str) -> bool {
+        self.fault.get(kind).is_some_and(|fault| fault.targets_nodes())
+    }
+
     fn disclaims(&self, kind: &str) -> bool {
         self.is_disclaimed(kind)
+    }
+}
+
+impl OwnCommands for ClusterFileSettings {
+    fn directory(&self) -> &Path {
+        &self.files
+    }
+
+    fn program_hashes(&self) -> Option<Vec<&str>> {
+        let own = self.programs.iter().filter(|(path, _)| path.starts_with(&self.files));
+        Some(own.map(|(_, hash)| hash.as_str()).collect())
+    }
+
+    fn single_server_reason(&self) -> Option<&'static str> {
+        self.cluster.single_server_reason(&self.files)
+    }
+
+    fn mounts(&self) -> MountLayout {
+        self.mount_layout()
+    }
+
+    fn driver(&self) -> Option<&DriverTable> {
+        self.cluster.driver()
+    }
+
+    fn change_feed(
+        &self,
+        members: &[Member],
+        program: Option<&TestedProgram>,
+        log: PathBuf,
+    ) -> Result<ChangeFeedCommand> {
+        self.build_change_feed_command(members, program, log)
+    }
+
+    fn fault_runner(
+        &self,
+        members: &[Member],
+        program: Option<&TestedProgram>,
+        has_row_table: bool,
+    ) -> Result<CustomFaultRunner> {
+        self.build_custom_fault_runner(members, program, has_row_table)
     }
 }

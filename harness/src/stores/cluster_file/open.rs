@@ -73,7 +73,8 @@ impl ClusterFileSettings {
     pub(crate) fn build_change_feed_command(
         &self,
         members: &[Member],
-        (program, log): (Option<&TestedProgram>, PathBuf),
+        program: Option<&TestedProgram>,
+        log: PathBuf,
     ) -> Result<ChangeFeedCommand> {
         let described = self.build_system_under_test(program)?;
         let entry = |member: &Member| (member.id.clone(), described.variables(member, members));

@@ -13,7 +13,7 @@ use squall_nemeses::{Capability, FaultInfo};
 use squall_workloads::{ClientFunction, TransactionWorkloadKind, WorkloadKind};
 
 use super::format::{ClusterFile, referenced_files};
-use super::guarantee::REGISTER;
+use super::guarantee::{REGISTER, StoreGuarantee};
 use super::relative_paths::foreground_command;
 use super::requests::RequestProtocol;
 use super::server_setup::NAME_THE_GUARANTEE;
@@ -24,7 +24,7 @@ use crate::stores::identity::DEFAULT_FILE;
 use crate::stores::program::TestedProgram;
 use crate::stores::roles::NodeRole;
 use crate::stores::spec::{NodeSetup, StoreSpec, WorkloadPromise};
-use crate::stores::{OwnFaults, StoreProgram, System, SystemSettings, find_program};
+use crate::stores::{OwnCommands, OwnFaults, StoreProgram, System, SystemSettings, find_program};
 use crate::support::hash::sha256;
 
 /// File stem of the default cluster file, `squall.toml`.
@@ -223,6 +223,10 @@ impl SystemSettings for ClusterFileSettings {
         &self.cluster
     }
 
+    fn own_commands(&self) -> &dyn OwnCommands {
+        self
+    }
+
     fn capabilities(&self) -> Vec<Capability> {
         let of_roles = self.cluster.role.values().flat_map(|role| [&role.leader, &role.leads]);
         let mut commands = of_roles.chain([&self.cluster.leader, &self.cluster.leads]);
@@ -251,6 +255,7 @@ impl SystemSettings for ClusterFileSettings {
         WorkloadPromise {
             is_claimed: guarantee.has_guarantee_for(workload),
             is_omitted: guarantee.guarantee_for(workload).is_none(),
+            is_listed: matches!(&self.cluster.promises, StoreGuarantee::Each(each) if each.contains_key(workload)),
             isolation_level: self.isolation_level_for(workload),
             settings: self.workload_settings(workload),
         }

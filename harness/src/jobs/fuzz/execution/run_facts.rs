@@ -35,10 +35,8 @@ pub(in crate::jobs::fuzz) fn read_history_facts(out: &Path) -> Option<(String, R
 /// Returns a label for the version of the store under test, such as `mystore, build 2d051a78`. The
 /// hash covers the store's own programs, which are those in the cluster file's directory.
 fn format_build_id(header: &HistoryHeader) -> Option<String> {
-    let file = RecordedPlan::from_header(header)?.cluster_file()?;
-    // Hash only the store's own files: an interpreter does not change when its script does.
-    let own = file.programs.iter().filter(|(path, _)| path.starts_with(&file.files));
-    let mut hashes: Vec<&str> = own.map(|(_, hash)| hash.as_str()).collect();
+    let system = RecordedPlan::from_header(header)?.system.as_ref()?;
+    let mut hashes = system.own_commands().program_hashes()?;
     let named = TestedProgram::from_header(header).filter(|it| it.named);
     if let Some(program) = &named
         && !hashes.contains(&program.sha256.as_str())
@@ -46,7 +44,7 @@ fn format_build_id(header: &HistoryHeader) -> Option<String> {
         hashes.push(&program.sha256);
     }
     (!hashes.is_empty())
-        .then(|| format!("{}, build {}", file.name, coverage::short_hash(&hashes.concat())))
+        .then(|| format!("{}, build {}", system.name(), coverage::short_hash(&hashes.concat())))
 }
 
 /// For example `etcd 3.5.0` or `mystore (version 7)`. Built-in stores have Squall's version.

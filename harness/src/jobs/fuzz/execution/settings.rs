@@ -60,12 +60,9 @@ pub(in crate::jobs::fuzz) fn draw_settings(
 /// included, because they may change between campaigns.
 pub(in crate::jobs::fuzz) fn settings_of_run(out: &Path, args: &[String]) -> String {
     let saved = read_plan(&RunDirectory::from_path(out.join(LATEST)).plan());
-    let plan = saved.or_else(|_| plan_from_args(args)).ok();
-    match plan.as_ref().and_then(|plan| plan.system.file()) {
-        // In the name of a failure, a colon and a space end the name of the system.
-        Some(file) => format_settings(&file.cluster.current_settings()).replace(": ", ":\\ "),
-        _ => String::new(),
-    }
+    let Ok(plan) = saved.or_else(|_| plan_from_args(args)) else { return String::new() };
+    // In the name of a failure, a colon and a space end the name of the system.
+    format_settings(&plan.system.spec().chosen_settings).replace(": ", ":\\ ")
 }
 
 #[cfg(test)]

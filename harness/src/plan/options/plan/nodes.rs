@@ -110,20 +110,27 @@ impl Planner {
     /// user once if the default is one node.
     pub(crate) fn fixed_node_count(&self) -> Option<&'static str> {
         let topology = self.layout.as_ref().map(|_| "the size of the topology");
-        topology.or(self.source_of(|it| !it.nodes.is_empty())).or_else(|| match self.store.file() {
-            Some(file) if file.cluster.describes_existing_cluster() => Some("the running servers"),
-            Some(file) if !file.role_sizes().is_empty() => Some("the sizes of the roles"),
-            _ if self.peers == PeerKnowledge::Unrelated => Some(UNRELATED),
-            _ if self.peers == PeerKnowledge::Unobserved => {
+        if let Some(source) = topology.or(self.source_of(|it| !it.nodes.is_empty())) {
+            return Some(source);
+        }
+        if self.store.is_existing_cluster() {
+            return Some("the running servers");
+        }
+        if self.store.has_roles() {
+            return Some("the sizes of the roles");
+        }
+        match self.peers {
+            PeerKnowledge::Unrelated => Some(UNRELATED),
+            PeerKnowledge::Unobserved => {
                 Some("the default, unless a run finds the nodes unrelated")
             }
-            Some(file) if file.nodes == 1 => {
-                let why = file.cluster.single_server_reason(&file.files)?;
+            _ if self.store.nodes() == 1 => {
+                let why = self.store.own_commands().single_server_reason()?;
                 stdout::print_note_once(&format!("one node: {why}; `--nodes` starts more"));
                 Some(why)
             }
             _ => None,
-        })
+        }
     }
 }
 
