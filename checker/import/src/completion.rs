@@ -4,13 +4,13 @@ use squall_history::History;
 use squall_history::error::{ReadAnswer, ReadErrorKind};
 use squall_history::operation::NEVER_NS;
 
-use super::FieldMapping;
 use super::gaps::FieldGaps;
 use super::interpret::{HistoryInterpretations, Relevance};
 use super::interval_fit::IntervalMisfit;
 use super::records::{RoleProposal, count_distinct_results, count_reads_of_written_values};
-use super::repairs::find_repair_items;
+use super::repairs::OWN_MODEL_ADVICE;
 use super::saved_file::SavedFile;
+use super::{FieldMapping, format_name_list};
 
 /// Each proposal that is tried costs one reading of the file.
 const TRIALS_MAX: usize = 12;
@@ -83,7 +83,9 @@ impl Completion {
             let mapping = self.mapping(saved);
             let sample = saved.sample_for(&mapping);
             let mut proposal = sample.map(|it| it.propose_mapping(&mapping)).unwrap_or_default();
-            self.gaps.obstacle = proposal.obstacle.or(self.gaps.obstacle.take());
+            if let Some(obstacle) = &proposal.obstacle {
+                self.gaps.obstacle = Some(format!("{obstacle}; {OWN_MODEL_ADVICE}"));
+            }
             proposal.guesses.retain(|it| it.items.iter().any(|it| !self.gaps.items.contains(it)));
             // A role can change how the rows are split, so the sample is taken again.
             if !proposal.guesses.is_empty() {
@@ -96,7 +98,7 @@ impl Completion {
                     return;
                 }
                 Err(ReadErrorKind::Question(question)) => likeliest_answer(question.answers),
-                Err(_) => Some(find_repair_items(saved, &mapping)).filter(|it| it.len() == 1),
+                Err(_) => None,
             };
             match items {
                 Some(items) => self.gaps.items = self.items_with(&items),
@@ -131,10 +133,23 @@ impl Completion {
             }
             tried.extend(rivals);
         }
-        let likely =
-            file.omissions.word_doubts.iter().filter(|it| it.relevance == Relevance::Always);
+        let doubts = &file.omissions.word_doubts;
+        let likely = doubts.iter().filter(|it| it.relevance == Relevance::Always);
         self.gaps.items.extend(likely.flat_map(|it| it.items.clone()));
+        if !file.main.history.doubts.is_empty()
+            && let Some(first) = doubts.iter().find(|it| it.relevance == Relevance::IfUndecided)
+        {
+            self.gaps.items.extend(first.items.clone());
+        }
         self.gaps.items.extend(file.omissions.gaps.items.clone());
+        if let Some(name) = &file.omissions.gaps.suspect {
+            let option = saved.options.fields.to_fields_option(self.gaps.items.clone());
+            self.gaps.obstacle.get_or_insert(format!(
+                "only updates differ in {}, and several results contradict them; if the field changes \
+                 nothing, type `{option}`; otherwise, {OWN_MODEL_ADVICE}",
+                format_name_list(&[name])
+            ));
+        }
         self.file = Some(file);
     }
 }

@@ -18,8 +18,10 @@ pub struct FieldGaps {
     pub proposals: Vec<RoleProposal>,
     /// The items that give each of them a role, or ignore it.
     pub items: Vec<String>,
-    /// Why no built-in model fits the file, whatever its mapping.
+    /// Why no command is proposed, and what to do instead.
     pub obstacle: Option<String>,
+    /// A field that probably changes what updates do, although no role fits it.
+    pub(crate) suspect: Option<String>,
 }
 
 impl FieldGaps {
@@ -63,7 +65,8 @@ impl FieldGaps {
         }
         fields.dedup();
         let items = fields.iter().map(|name| format!("ignore={name}")).collect();
-        FieldGaps { fields, proposals, items, obstacle: None }
+        let suspect = columns.iter().find(|it| it.may_change_updates()).map(|it| it.name.clone());
+        FieldGaps { fields, proposals, items, obstacle: None, suspect }
     }
 }
 

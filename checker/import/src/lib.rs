@@ -77,7 +77,6 @@ use self::omissions::InputOmissions;
 pub use self::records::FieldMapping;
 use self::records::{RecordSample, RecordSyntax};
 pub use self::records::{guess_function, is_known_function};
-pub use self::repairs::OWN_MODEL_ADVICE;
 use self::route::ReaderChoice;
 pub use self::saved_file::ReopenFile;
 use self::text::{FileOrigin, FileTail, ImportAmbiguities, PeekedSource, ReadDiagnostics};

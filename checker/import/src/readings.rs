@@ -10,7 +10,9 @@
 use super::completion::{Completion, read_with_proposal};
 use super::gaps::FieldGaps;
 use super::interpret::{HistoryInterpretations, Interpretation, ReadingQuestion, Relevance};
-use super::records::{WordDoubt, has_quoted_and_bare_keys, is_known_function};
+use super::records::{
+    WordDoubt, doubt_conditional_successes, has_quoted_and_bare_keys, is_known_function,
+};
 use super::saved_file::SavedFile;
 use super::text::{FileOrigin, ImportAmbiguities, ReadDiagnostics};
 use super::unread_rows::{RowDoubt, account_for_unread_rows};
@@ -50,6 +52,10 @@ pub(crate) fn add_readings(
         None => doubt_what_cannot_be_read_again(&mut file.interpretations, &ambiguities),
     }
     let set = &mut file.interpretations;
+    if is_home_made {
+        let doubt = doubt_conditional_successes(&set.main.history, &ambiguities, &set.fields);
+        set.omissions.row_doubts.extend(doubt);
+    }
     set.omissions.gaps = match saved {
         _ if !is_home_made => FieldGaps::default(),
         _ if gaps.fields.is_empty() && set.unknown_functions().is_empty() => FieldGaps::default(),
@@ -59,7 +65,7 @@ pub(crate) fn add_readings(
             }
             completion => FieldGaps { fields: gaps.fields, ..completion.gaps },
         },
-        None => FieldGaps { proposals: Vec::new(), ..gaps },
+        None => FieldGaps { proposals: Vec::new(), suspect: None, ..gaps },
     };
     if ambiguities.origin != FileOrigin::Tool {
         account_for_unread_rows(set, std::mem::take(&mut ambiguities.unread_rows));

@@ -348,18 +348,23 @@ fn finding_when_no_level_is_given(levels: &IsolationReport) -> RuleFinding {
     let finding = RuleFinding::new(Rule::Isolation, Verdict::Unknown, message)
         .with_evidence(describe_satisfied_levels(levels))
         .with_evidence(violations);
-    let snapshots = IsolationLevel {
-        isolation: Isolation::SnapshotIsolation,
-        ..IsolationLevel::READ_COMMITTED
-    };
-    if levels.holds(snapshots) != Some(false) {
-        return finding;
-    }
-    let condition = "the store promises snapshot isolation or serializability".to_owned();
+    let without_order = |isolation| IsolationLevel { isolation, ..IsolationLevel::READ_COMMITTED };
+    let usual_promises = [
+        (
+            without_order(Isolation::SnapshotIsolation),
+            "snapshot isolation or serializability",
+            "si",
+        ),
+        (without_order(Isolation::Serializable), "serializability", "ser"),
+        (IsolationLevel::STRICT_SERIALIZABLE, "strict serializability", "strict-serializable"),
+    ];
+    let broken = usual_promises.into_iter().find(|(level, ..)| levels.holds(*level) == Some(false));
+    let Some((_, name, value)) = broken else { return finding };
+    let condition = format!("the store promises {name}");
     finding.with_remedy(Remedy::Assume(Assumption {
         condition,
         option: "--promises",
-        value: "si".into(),
+        value: value.into(),
     }))
 }
 

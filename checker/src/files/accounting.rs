@@ -6,9 +6,7 @@ use super::unnamed_clients::doubt_unnamed_clients;
 use crate::check::CheckResult;
 use crate::check::client_ties::doubt_simultaneous_rows;
 use crate::finding::{Assumption, Remedy, Rule, RuleFinding};
-use crate::formats::{
-    FieldGaps, FieldMapping, HistoryInterpretations, OWN_MODEL_ADVICE, format_name_list,
-};
+use crate::formats::{FieldGaps, FieldMapping, HistoryInterpretations, format_name_list};
 use crate::history::History;
 use crate::note::Note;
 use crate::transactions::IsolationLevel;
@@ -119,7 +117,7 @@ fn describe_gaps(gaps: &FieldGaps, mapping: &FieldMapping, without: &CheckResult
     let mut evidence = Vec::from_iter(describe_failure(without));
     if let Some(obstacle) = &gaps.obstacle {
         let finding = RuleFinding::unknown(Rule::Interpretation, message);
-        return finding.with_advice(format!("{obstacle}; {OWN_MODEL_ADVICE}"));
+        return finding.with_advice(obstacle.clone());
     }
     let names_functions = gaps.proposals.iter().any(|it| !gaps.fields.contains(&it.fields[0]));
     if verdict == Verdict::Unknown

@@ -16,7 +16,7 @@ use squall_history::vocabulary::{FieldMeaning, same_name};
 
 use super::{Normalizer, OperationField, SHOWN_CHARS_MAX, is_status_or_error_field};
 use crate::interpret::is_acknowledgement;
-use crate::records::{is_read_only_function, is_request_wrapper, json_to_name};
+use crate::records::{is_read_only_function, is_request_wrapper, json_to_name, looks_like_absence};
 
 const CONDITIONS: [FieldMeaning; 5] = [
     FieldMeaning::Expected,
@@ -443,6 +443,9 @@ impl<'a> Normalizer<'a> {
             // Redis answers a refused `SET NX` with nil and a refused `SETNX` with 0. Other stores
             // return the same on success, so the outcome is unknown.
             (_, Some(text @ ("0" | "null"))) if text == "0" || context.writes_return_ok => {
+                *operation = operation.with_unknown_outcome();
+            }
+            (_, Some(text)) if text.starts_with('"') && looks_like_absence(text) => {
                 *operation = operation.with_unknown_outcome();
             }
             _ if lacks_status => *operation = operation.with_unknown_outcome(),

@@ -101,7 +101,11 @@ impl Normalizer<'_> {
     }
 
     fn flagged_outcome(&self, operation: &Operation, is_read: bool) -> Outcome {
-        let is_mark = |json: &str| is_read || parse_flag(json).is_some() || says_no_effect(json);
+        let name =
+            self.context.mapping.name_with_meaning(FieldMeaning::Refused).unwrap_or_default();
+        let is_mark = |json: &str| {
+            is_read || parse_flag(json).is_some() || says_no_effect(json) || says_no_effect(name)
+        };
         if self.refusal_of(operation).is_some_and(is_mark) {
             return Outcome::Fail;
         }

@@ -7,8 +7,9 @@
 use squall_history::extra_fields::object_fields;
 
 use super::mapping::FieldMapping;
-use super::record::RawRecord;
+use super::record::{RawRecord, unquote};
 use super::roles::FieldRole;
+use super::step_objects::step_value_to_json;
 
 const READS: [&str; 3] = ["reads", "read_set", "readSet"];
 const WRITES: [&str; 3] = ["writes", "write_set", "writeSet"];
@@ -20,9 +21,16 @@ fn is_set(name: &str) -> bool {
     READS.contains(&name) || WRITES.contains(&name)
 }
 
-/// Returns `None` if the set is neither missing nor an object.
+/// Returns `None` unless the set is missing, an object, or a text such as `x=1;y=2`.
 fn parse_set(record: &RawRecord, names: [&str; 3]) -> Option<Vec<AccessJson>> {
     let json = names.into_iter().find_map(|name| record.get(name)).filter(|it| *it != "null");
+    if let Some(text) = json.filter(|it| it.starts_with('"')).map(unquote) {
+        let parse = |entry: &str| {
+            let (key, value) = entry.split_once('=')?;
+            Some((serde_json::Value::from(key).to_string(), step_value_to_json(value)))
+        };
+        return text.split([';', ',', ' ', '|']).filter(|it| !it.is_empty()).map(parse).collect();
+    }
     let entries = object_fields(json.unwrap_or("{}").as_bytes()).ok()?;
     let accesses = entries.iter().map(|(key, value)| {
         (serde_json::Value::from(key.as_str()).to_string(), value.get().to_owned())

@@ -1,9 +1,10 @@
 //! Splits a whole command, such as `SET x 1`, `set(x, 1)` or `["SET","x",1]`, into its function and its
-//! arguments. It also joins the columns of a transfer into its argument.
+//! arguments. It also joins the columns of a transfer, and two columns of functions.
 
 use serde_json::value::RawValue;
 
 use super::cells::{cell_to_json, split_cells};
+use super::is_read_only_function;
 use super::mapping::FieldMapping;
 use super::name_words::{is_listed, split_words};
 use super::proposal::likeliest_function;
@@ -96,6 +97,60 @@ pub(super) fn with_split_command(record: &RawRecord, mapping: &FieldMapping) -> 
     for (role, argument) in roles.iter().zip(command.arguments) {
         split.fields.push((format!("{field}.{role}"), argument));
     }
+    Some(split)
+}
+
+/// Returns `record` with one function, if `--fields` names two fields for it. The second one counts in
+/// the row of an update, if `--fields` maps its word to a function.
+pub(super) fn with_qualified_function(
+    record: &RawRecord,
+    mapping: &FieldMapping,
+) -> Option<RawRecord> {
+    let mut names = mapping.function_fields();
+    let first = names.next()?;
+    let second = names.next()?;
+    let function = record.get(first)?;
+    let qualifier = record.get(second)?;
+    let name = plain_text(function);
+    let is_read = mapping
+        .canonical_function(&name)
+        .or(likeliest_function(&name))
+        .is_some_and(is_read_only_function);
+    let overrules = !is_read && mapping.canonical_function(&plain_text(qualifier)).is_some();
+    let mut qualified = RawRecord { needs_general_reader: true, ..record.clone() };
+    let unused = if overrules { first } else { second };
+    for (_, json) in qualified.fields.iter_mut().filter(|it| it.0 == unused) {
+        "null".clone_into(json);
+    }
+    Some(qualified)
+}
+
+/// Returns `record` with the pair `[1,3]`, if it is a `cas` whose argument is a text such as `1->3`.
+pub(super) fn with_split_arrow(record: &RawRecord, mapping: &FieldMapping) -> Option<RawRecord> {
+    let index =
+        record.fields.iter().position(|(_, json)| json.starts_with('"') && json.contains("->"))?;
+    let (name, json) = &record.fields[index];
+    let role = mapping.role(name).or(FieldRole::from_field_name(name));
+    let is_cas = |(_, json): &(String, String)| {
+        let word = plain_text(json);
+        mapping.canonical_function(&word).or(likeliest_function(&word)) == Some("cas")
+    };
+    let has_operands = record.fields.iter().any(|(name, _)| {
+        mapping.role(name).or(FieldRole::from_field_name(name)) == Some(FieldRole::Expected)
+    });
+    if !matches!(role, Some(FieldRole::Value | FieldRole::Argument))
+        || has_operands
+        || mapping.keeps_operations_verbatim()
+        || !record.fields.iter().any(is_cas)
+    {
+        return None;
+    }
+    let text = plain_text(json);
+    let [expected, new] = Vec::from_iter(text.split("->"))[..] else { return None };
+    let [expected, new] =
+        [expected, new].map(|it| cell_to_json(it.trim()).unwrap_or_else(|| "null".into()));
+    let mut split = RawRecord { needs_general_reader: true, ..record.clone() };
+    split.fields[index].1 = format!("[{expected},{new}]");
     Some(split)
 }
 

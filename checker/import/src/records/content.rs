@@ -19,7 +19,7 @@ use super::synonyms::{EventPhase, FunctionMeaning, parse_flag};
 const GENERIC_NAMES: [&str; 5] = ["action", "kind", "state", "name", "what"];
 
 /// Substrings of field names that denote the duration of an operation.
-pub(crate) const DURATION_NAMES: [&str; 6] =
+pub(super) const DURATION_NAMES: [&str; 6] =
     ["latency", "duration", "elapsed", "took", "timetotal", "responsetime"];
 
 /// The kind of values that a field holds.

@@ -30,8 +30,8 @@ pub(super) fn is_logfmt(head: &str) -> bool {
     }
     lines.retain(|line| !is_log_message(line));
     // Other text may stand among the records, if they are the majority.
-    if 2 * lines.iter().filter(|line| line.contains('=')).count() > lines.len() {
-        lines.retain(|line| line.contains('='));
+    if 2 * lines.iter().filter(|line| has_enough_pairs(line)).count() > lines.len() {
+        lines.retain(|line| has_enough_pairs(line) || parse_line(line, 0).is_some());
     }
     let records: Option<Vec<RawRecord>> =
         lines.into_iter().map(|line| parse_line(line, 0)).collect();
@@ -45,6 +45,11 @@ pub(super) fn is_logfmt(head: &str) -> bool {
             || record.fields.iter().any(names_function)
     };
     records.is_some_and(|records| records.iter().any(has_function))
+}
+
+/// Returns whether a line has as many pairs as an operation, and so is no mere message.
+pub(super) fn has_enough_pairs(line: &str) -> bool {
+    line.matches('=').count() >= FIELDS_MIN
 }
 
 /// What only the messages before the pairs of a file say.

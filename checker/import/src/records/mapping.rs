@@ -285,6 +285,7 @@ impl FieldMapping {
         let extra = FieldMapping::parse(extra_items.iter().map(String::as_str)).unwrap_or_default();
         let mut kept = self.clone();
         kept.fields.retain(|(_, name)| extra.role(name).is_none());
+        kept.types.retain(|it| !extra.types.contains(it));
         kept.terms.retain(|it| {
             !extra.ignores(&it.1)
                 && (it.0 != FieldMeaning::Array || extra.name_with_meaning(it.0).is_none())
@@ -330,6 +331,11 @@ impl FieldMapping {
     /// Returns whether the mapping names a field for `role`.
     pub(super) fn has_role(&self, role: FieldRole) -> bool {
         self.fields.iter().any(|(mapped, _)| *mapped == role)
+    }
+
+    /// Returns the fields that name the function. A second one overrules the first in some rows.
+    pub(super) fn function_fields(&self) -> impl Iterator<Item = &str> {
+        self.fields.iter().filter(|it| it.0 == FieldRole::F).map(|it| it.1.as_str())
     }
 
     pub(crate) fn names_with_meaning(&self, meaning: FieldMeaning) -> impl Iterator<Item = &str> {

@@ -8,8 +8,9 @@
 //! layout           the role of each field
 //! harmless         the other fields that cannot change a verdict, judged by their `columns`
 //! field_roles      proposals for the remaining fields
+//! contradictions   how many results the updates cannot explain, as evidence for proposals
 //! key_spellings    keys such as `7` and `7.0`
-//! result_words     meanings that words such as `timeout` could have as results
+//! result_words     meanings that words such as `timeout` could have as results; see also `condition_doubts`
 //! clock, dates     timestamps from numbers, strings and dates
 //! durations        the rounding error of a time and a duration
 //! lines            parallel parsing of JSON lines
@@ -30,7 +31,9 @@ mod cells;
 mod clock;
 mod columns;
 mod commands;
+mod condition_doubts;
 mod content;
+mod contradictions;
 mod dates;
 mod durations;
 mod event_times;
@@ -77,7 +80,7 @@ use self::clock::RawTimestamp;
 pub(super) use self::columns::{
     FieldColumn, collect_update_results, count_distinct_results, count_reads_of_written_values,
 };
-pub(super) use self::content::DURATION_NAMES;
+pub(super) use self::condition_doubts::{doubt_conditional_successes, doubt_unknown_conditions};
 use self::events::EventCollector;
 pub(crate) use self::field_roles::RoleProposal;
 pub(super) use self::field_roles::propose_roles;
@@ -92,9 +95,7 @@ pub use self::proposal::guess_function;
 use self::record::RawRecord;
 pub(super) use self::record::unquote;
 pub(crate) use self::result_words::{WordDoubt, says_no_effect};
-pub(super) use self::result_words::{
-    doubt_unknown_conditions, find_word_doubts, looks_like_failure,
-};
+pub(super) use self::result_words::{find_word_doubts, looks_like_absence, looks_like_failure};
 use self::roles::FieldRole;
 pub(super) use self::roles::is_request_wrapper;
 pub(super) use self::source::RecordSyntax;
@@ -283,18 +284,8 @@ impl RecordSample {
     }
 
     /// Returns the names of the fields to which neither their name nor `mapping` gives a role.
-    pub(super) fn unrecognized_names(&self, mapping: &FieldMapping) -> Vec<String> {
+    fn unrecognized_names(&self, mapping: &FieldMapping) -> Vec<String> {
         FieldLayout::from_names(&self.records, mapping).unmapped_fields(mapping)
-    }
-
-    /// Returns the fields that hold the results of reads.
-    pub(super) fn names_of_results(&self, mapping: &FieldMapping) -> Vec<String> {
-        let layout = FieldLayout::from_names(&self.records, mapping);
-        layout
-            .names(FieldRole::Result)
-            .chain(layout.names(FieldRole::Value))
-            .map(str::to_owned)
-            .collect()
     }
 
     /// Proposes meanings for the names that neither Squall nor `mapping` knows.

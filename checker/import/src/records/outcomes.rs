@@ -81,7 +81,9 @@ impl EventCollector<'_> {
     }
 
     fn parse_status(&self, word: String, role: FieldRole) -> Result<EventPhase, HistoryReadError> {
-        let mapped = self.mapping.event_phase_of(&word);
+        // An option cannot hold a text with a comma, so it names the first word.
+        let by_first_word = || self.mapping.event_phase_of(option_word(&word));
+        let mapped = self.mapping.event_phase_of(&word).or_else(by_first_word);
         if mapped.is_none()
             && let Some(phase) = EventPhase::from_option_name(&word)
         {

@@ -7,7 +7,9 @@ use squall_history::extra_fields::object_fields;
 
 use super::access_sets::with_steps;
 use super::cells::printed_result_to_json;
-use super::commands::{with_joined_transfer, with_split_command};
+use super::commands::{
+    with_joined_transfer, with_qualified_function, with_split_arrow, with_split_command,
+};
 use super::mapping::FieldMapping;
 use super::roles::{FieldRole, normalize_name, value_role_in_wrapper};
 use super::step_objects::with_listed_steps;
@@ -211,7 +213,9 @@ impl RawRecord {
             .with_named_arguments(mapping)
             .or_else(|| with_steps(self, mapping))
             .or_else(|| with_listed_steps(self, mapping))
+            .or_else(|| with_qualified_function(self, mapping))
             .or_else(|| with_split_command(self, mapping))
+            .or_else(|| with_split_arrow(self, mapping))
             .or_else(|| with_joined_transfer(self, mapping));
         let mut record = rewritten.map_or(Cow::Borrowed(self), Cow::Owned);
         if !mapping.keeps_operations_verbatim() {

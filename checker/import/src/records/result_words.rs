@@ -7,17 +7,16 @@ use std::cmp::Reverse;
 use rustc_hash::{FxHashMap, FxHashSet};
 use squall_history::History;
 use squall_history::event::EventType;
-use squall_history::operation::{Operation, Outcome, UNSPECIFIED_ERROR};
+use squall_history::operation::{Operation, Outcome};
 use squall_history::sorting::LightSort as _;
 use squall_history::values::ValueId;
 use squall_history::vocabulary::FieldMeaning;
 
-use super::columns::is_conditional;
-use super::field_roles::CONDITION_RESULT;
 use super::mapping::FieldMapping;
+use super::name_words::is_listed;
 use super::record::unquote;
 use super::roles::{FieldRole, normalize_name};
-use super::synonyms::EventPhase;
+use super::synonyms::{EventPhase, parse_flag};
 use crate::ReadOptions;
 use crate::edn::json::form_to_json;
 use crate::format_name_list;
@@ -28,7 +27,7 @@ use crate::normalize::{is_set_history, needs_normalization};
 use crate::text::{FileOrigin, ImportAmbiguities};
 
 /// Parts of the words for an update that had no effect.
-pub(super) const FAILURE_FLAGS: [&str; 19] = [
+pub(super) const FAILURE_FLAGS: [&str; 22] = [
     "abort",
     "rolledback",
     "rollback",
@@ -48,6 +47,9 @@ pub(super) const FAILURE_FLAGS: [&str; 19] = [
     "notapplied",
     "discard",
     "revert",
+    "replayed",
+    "peek",
+    "requeue",
 ];
 
 /// Returns whether a remark such as `rolled_back` says that an update had no effect.
@@ -58,10 +60,30 @@ pub(crate) fn says_no_effect(json: &str) -> bool {
 
 /// Returns whether a status says that the store did not carry out a request.
 pub(super) fn says_refusal(word: &str) -> bool {
-    const REASONS: [&str; 6] =
-        ["throttl", "declin", "insufficient", "notcommitted", "forbidden", "unauthor"];
+    const REASONS: [&str; 8] = [
+        "throttl",
+        "declin",
+        "insufficient",
+        "notcommitted",
+        "forbidden",
+        "unauthor",
+        "deadlock",
+        "serializ",
+    ];
     let plain = normalize_name(word);
     FAILURE_FLAGS.iter().chain(&REASONS).any(|it| plain.contains(it))
+}
+
+/// Returns whether a word such as `OK` or `granted` says that a request was carried out.
+pub(super) fn says_success(json: &str) -> bool {
+    const WORDS: &str =
+        "stored deleted found hit granted acquired released swapped queued added removed";
+    let plain = normalize_name(json);
+    let phase = EventPhase::from_synonym(&plain);
+    matches!(phase, Some(EventPhase::Completed(EventType::Ok) | EventPhase::Returned))
+        && parse_flag(&plain).is_none()
+        && plain.contains(char::is_alphabetic)
+        || is_listed(WORDS, &plain)
 }
 
 /// Another meaning that some words of a file could have.
@@ -170,7 +192,7 @@ pub(super) fn may_report_absence(error: &str, mapping: &FieldMapping) -> bool {
         && mapping.response_meaning(error).is_none()
 }
 
-pub(super) fn looks_like_absence(json: &str) -> bool {
+pub(crate) fn looks_like_absence(json: &str) -> bool {
     let plain = normalize_name(json);
     let is_word = ABSENCE_WORDS.contains(&plain.as_str())
         || ["notfound", "nosuch", "notexist"].iter().any(|it| plain.contains(it))
@@ -441,6 +463,7 @@ fn doubt_results(
     // Reads of appended texts return what nobody wrote as a whole.
     let has_appends = history.functions.find("append").is_some();
     // A bank or a set that returns nothing has lost its contents.
+    let is_counter = ["inc", "increment"].iter().any(|f| history.functions.find(f).is_some());
     let has_keys = is_key_value_history(history);
     let may_be_error = |json: &str| {
         let is_text = json.starts_with('"')
@@ -451,15 +474,28 @@ fn doubt_results(
     };
     let reads = results.of_reads.iter().filter_map(|it| match &**it {
         "\"\"" if has_appends => None,
+        json if is_counter && looks_like_absence(json) => Some(("absent", it)),
         json if looks_like_absence(json) || matches!(json, "0" | "-1") => {
             has_keys.then_some(("absent", it))
         }
         json => may_be_error(json).then_some(("info", it)),
     });
-    let is_failure = |it: &&Cow<'_, str>| {
-        looks_like_failure(it) && mapping.response_meaning(&unquote(it)).is_none()
-    };
-    let others = results.of_others.iter().filter(is_failure).map(|it| ("info", it));
+    let has_success_word = results.of_others.iter().any(|it| says_success(it));
+    let others = results.of_others.iter().filter_map(|it| {
+        let word = unquote(it);
+        let is_plain_word = it.starts_with('"') && !word.contains(|it: char| it.is_ascii_digit());
+        if mapping.response_meaning(&word).is_some() {
+            None
+        } else if looks_like_failure(it) {
+            Some(("info", it))
+        } else if is_plain_word && (says_refusal(&word) || parse_flag(&word) == Some(false)) {
+            Some(("fail", it))
+        } else if is_plain_word && has_success_word && !says_success(it) {
+            Some(("info", it))
+        } else {
+            None
+        }
+    });
     let dequeues = results.of_dequeues.iter().filter_map(|it| {
         let is_zero_value = file.has_implicit_outcomes && matches!(&**it, "0" | "-1");
         if mapping.response_meaning(&unquote(it)).is_some() {
@@ -517,26 +553,4 @@ fn doubt_errors(
         candidate(as_failure, mapping, "a definite failure", Relevance::IfValid),
     ];
     doubts.into_iter().flatten().collect()
-}
-
-/// Doubts that `false` is an unknown outcome if only conditional updates have it without an error,
-/// as with etcd's `"succeeded":false`. `history` must be normalised.
-pub(crate) fn doubt_unknown_conditions(
-    history: &History,
-    file: &ImportAmbiguities,
-) -> Option<WordDoubt> {
-    file.ambiguous_status.as_ref().filter(|word| *word == "false")?;
-    let field = file.fields_with_role("outcome").next()?;
-    let unknown = history.operations.iter().filter(|it| it.outcome == Outcome::Unknown);
-    let mut unexplained = unknown.filter(|it| {
-        it.complete_line().is_some()
-            && history.error_kind(it).is_none_or(|it| it == UNSPECIFIED_ERROR)
-    });
-    unexplained.clone().next()?;
-    unexplained.all(|it| is_conditional(history, it)).then(|| WordDoubt {
-        reason: format!("the field {} could be {CONDITION_RESULT}", format_name_list(&[field])),
-        items: vec![format!("applied={field}")],
-        denial: vec!["info=false".to_owned()],
-        relevance: Relevance::IfValid,
-    })
 }

@@ -112,7 +112,7 @@ fn for_each_logfmt_line(
                 diagnostics.set_truncated_line(TruncatedLine { line, bytes: bytes.len() });
                 Ok(())
             }
-            None if !text.contains('=') || logfmt::is_log_message(&text) => {
+            None if !logfmt::has_enough_pairs(&text) || logfmt::is_log_message(&text) => {
                 diagnostics.skip_line(line, SkippedLineKind::PossibleOperation);
                 diagnostics.keep_unread_row(UnreadRow::from_text(line, &text));
                 Ok(())

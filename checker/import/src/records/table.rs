@@ -122,7 +122,7 @@ impl TableFormat {
         };
         let is_header = names.iter().all(is_name)
             || names.iter().all(|it| it.starts_with(char::is_alphabetic))
-                && (0..names.len()).filter(has_numbers).count() > 1;
+                && (0..names.len()).any(|it| has_numbers(&it));
         let numbers = (1..=names.len()).map(|number| number.to_string());
         let (names, header) =
             if is_header { (names.clone(), *line) } else { (numbers.collect(), line - 1) };

@@ -2,6 +2,7 @@
 //!
 //! A proposal is printed for the user to confirm. It never decides a verdict.
 
+mod explanations;
 mod outcomes;
 mod times;
 mod values;
@@ -79,6 +80,8 @@ pub(crate) fn propose_roles(
     mapping: &FieldMapping,
 ) -> Vec<RoleProposal> {
     let mut proposals = times::propose_times(fields, file);
+    // Beside a status in words, a flag says something else.
+    let has_status_words = fields.iter().any(FieldColumn::has_status_words);
     for field in fields {
         if file.lacks_processes && field.is_named_like_client() {
             proposals.push(field.propose(FieldRole::Process));
@@ -87,11 +90,16 @@ pub(crate) fn propose_roles(
         let interprets_results = !mapping.keeps_operations_verbatim();
         let as_value = if interprets_results { field.as_value(file) } else { None };
         // The results of reads may be few words too.
-        if file.has_implicit_outcomes && as_value.is_none() {
+        if file.has_implicit_outcomes
+            && as_value.is_none()
+            && (!has_status_words || field.has_status_words())
+        {
             proposals.extend(field.as_status());
         }
         if interprets_results {
-            proposals.extend(field.as_condition_result(mapping));
+            if as_value.as_ref().is_none_or(|it| !it.assigns("result")) {
+                proposals.extend(field.as_condition_result(mapping));
+            }
             proposals.extend(field.as_effect_flag());
             proposals.extend(field.as_past_state(mapping));
             proposals.extend(field.as_read_consistency());
@@ -100,6 +108,10 @@ pub(crate) fn propose_roles(
             proposals.extend(field.as_write_option(mapping));
         }
         proposals.extend(field.as_key_or_process(file, mapping));
+    }
+    // Other roles change which results contradict the updates, so these come last.
+    if proposals.is_empty() && !mapping.keeps_operations_verbatim() {
+        proposals.extend(fields.iter().filter_map(|it| it.as_explaining_mark(mapping)));
     }
     proposals
 }

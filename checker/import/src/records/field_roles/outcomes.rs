@@ -31,8 +31,8 @@ const SUCCESS_FLAGS: [&str; 10] =
 /// Words for an update that did not apply.
 const REFUSAL_WORDS: [&str; 6] = ["miss", "missed", "lost", "noop", "skipped", "unchanged"];
 
-const WEAK_READS: &str = "a mark of weak reads, which are not checked";
-const NO_EFFECT: &str = "a mark of updates that had no effect";
+pub(super) const WEAK_READS: &str = "a mark of weak reads, which are not checked";
+pub(super) const NO_EFFECT: &str = "a mark of updates that had no effect";
 
 pub(in super::super) const CONDITION_RESULT: &str = "the result of an update's condition";
 
@@ -85,6 +85,10 @@ impl FieldColumn<'_> {
         let mut proposal = self.propose(FieldRole::Outcome);
         proposal.items.extend(meanings);
         Some(proposal)
+    }
+
+    pub(super) fn has_status_words(&self) -> bool {
+        self.words().is_some_and(|words| self.meanings_as_status(&words).is_some())
     }
 
     fn meanings_as_flag(&self, words: &BTreeSet<String>) -> Option<Vec<String>> {
@@ -196,12 +200,15 @@ impl FieldColumn<'_> {
         let history = self.history;
         let is_plain_update = |it: &Operation| {
             it.outcome == Outcome::Ok
-                && !is_completed_read(history, it)
+                && !is_read_only_function(history.function(it))
                 && !is_conditional(history, it)
         };
         let flags = self.present().filter(|(it, _)| is_plain_update(it));
         let flags: BTreeSet<&str> = collect_set(flags.map(|(_, json)| json));
         if flags.iter().any(|json| parse_flag(json).is_none()) {
+            if says_no_effect(&self.name) {
+                return Some(self.propose_meaning("refused", NO_EFFECT));
+            }
             // Any remark on a conditional update would count as its refusal.
             let mut conditional = self.present().filter(|(it, _)| is_conditional(history, it));
             if !flags.iter().any(|json| says_no_effect(json))

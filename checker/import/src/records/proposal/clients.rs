@@ -4,7 +4,8 @@ use rustc_hash::FxHashMap;
 
 use super::super::field_roles::RoleProposal;
 use super::super::name_words::{is_listed, split_words};
-use super::super::roles::FieldRole::{Begin, End, F, Id, Key, Process, Time, Type};
+use super::super::result_words::says_success;
+use super::super::roles::FieldRole::{Begin, End, F, Id, Key, Node, Outcome, Process, Time, Type};
 use super::super::synonyms::EventPhase;
 use super::table::Column;
 use super::times::TimeColumn;
@@ -13,12 +14,12 @@ use super::{MappingDraft, highest};
 /// Maximum number of distinct values in an event type field.
 const EVENT_TYPES_MAX: usize = 6;
 
-/// So many overlapping operations show which column keeps them apart, whatever its name.
+/// Minimum number of overlapping operations that show which column keeps them apart.
 const OVERLAPS_MIN: usize = 8;
 
 const CLIENT_WORDS: &str = "client cli worker thread thr tid proc process pid session sess sid user \
     conn connection actor agent who vu clerk caller tester teller goroutine gid task driver player \
-    writer reader producer consumer";
+    writer reader producer consumer runner terminal till scanner requester operator device bot";
 const CLIENT_QUALIFIERS: &str = "id name no nr num number idx index db backend virtual test app my";
 
 const INVOCATION: &str = "an invocation";
@@ -88,6 +89,11 @@ impl MappingDraft<'_> {
         {
             return None;
         }
+        // A request has no outcome yet.
+        let outcome = self.column(Outcome).and_then(|it| it.cell(0));
+        if self.phase_of(first).is_none() && outcome.is_some_and(says_success) {
+            return None;
+        }
         let flags = Vec::from_iter(rows.map(|row| types.cell(row) == Some(first)));
         let known = [Id, Process].map(|role| self.column(role));
         let links = known.into_iter().chain(self.free.iter().map(|it| Some(*it)));
@@ -133,7 +139,9 @@ impl MappingDraft<'_> {
             return;
         }
         let has_ids = self.has_any(&[Id]);
-        let links = self.free.iter().filter_map(|column| {
+        // A recorder may call its clients nodes.
+        let nodes = if has_ids { None } else { self.column(Node) };
+        let links = self.free.iter().chain(&nodes).filter_map(|column| {
             let is_named = is_named_like_client(&column.name);
             let n_pairs = self.count_pairs(&flags, Some(column));
             let is_id = !is_named && n_pairs.is_some_and(|it| it <= column.n_distinct && it > 2);

@@ -3,9 +3,10 @@
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::super::commands::{can_split, is_command};
+use super::super::field_roles::RoleProposal;
 use super::super::functions::FunctionMap;
 use super::super::question::quote_name;
-use super::super::roles::FieldRole::{self, Argument, F, Key, Result, Type, Value};
+use super::super::roles::FieldRole::{self, Argument, Expected, F, Key, Result, Type, Value};
 use super::super::synonyms::FUNCTIONS;
 use super::table::{Column, SampledCall};
 use super::verbs::{DataType, has_verb};
@@ -15,9 +16,12 @@ use crate::normalize::{is_batch_read, is_transaction_control};
 /// A column with more different words holds no functions.
 const FUNCTIONS_MAX: usize = 24;
 
+/// Maximum number of different words in a column that qualifies the functions.
+const QUALIFIERS_MAX: usize = 4;
+
 const FUNCTION_NAMES: &str = "op func action method command cmd verb request call stmt rpc api";
 
-/// A queue returns its oldest element. So many exceptions, if they are most cases, suggest a stack.
+/// Minimum number of dequeues of a recent element that suggest a stack.
 const NEWEST_FIRST_MIN: usize = 3;
 
 impl<'s> MappingDraft<'s> {
@@ -89,10 +93,16 @@ impl<'s> MappingDraft<'s> {
             FUNCTIONS.into_iter().find(|it| *it == function && (has_steps || *it != "txn"))
         };
         let mapping = self.mapping;
+        let conditional = self.names_with_expected_values();
         let meaning = |data_type: DataType, name: &str| match known(name) {
             Some(function) => data_type.function_for_verb(function),
             None if name.eq_ignore_ascii_case("txn") => data_type.function_for_verb("cas"),
-            None => data_type.function_for(mapping.canonical_function(name).unwrap_or(name)),
+            None => {
+                match data_type.function_for(mapping.canonical_function(name).unwrap_or(name)) {
+                    None if conditional.contains(name) => data_type.function_for_verb("cas"),
+                    function => function,
+                }
+            }
         };
         let mut scores = Vec::new();
         for data_type in DataType::ALL {
@@ -105,11 +115,17 @@ impl<'s> MappingDraft<'s> {
         self.data_type = highest(scores.into_iter());
         let Some(data_type) = self.data_type else { return };
         self.name_functions(|name| meaning(data_type, name));
+        let has_unknown =
+            names.iter().any(|it| known(it).is_none() && meaning(data_type, it).is_some());
+        // Beside unknown names, Squall cannot tell that these belong to a set or a queue.
+        let is_settled = |function: &str| match data_type {
+            DataType::Set => !has_unknown || function != "delete",
+            DataType::Queue => !has_unknown || function != "send" || self.returns_lists(|_| true),
+            _ => true,
+        };
+        names.retain(|it| !known(it).is_some_and(is_settled));
         for name in names {
-            if name.contains(['[', '{', '(', ','])
-                || known(name).is_some()
-                || mapping.canonical_function(name).is_some()
-            {
+            if name.contains(['[', '{', '(', ',']) || mapping.canonical_function(name).is_some() {
                 continue;
             }
             let returns_lists = self.returns_lists(|it| it.name == name);
@@ -120,6 +136,47 @@ impl<'s> MappingDraft<'s> {
                 None => continue,
             };
             self.translate(name, function, "standard operations");
+        }
+    }
+
+    /// Returns the function that has values in a column such as `expected`, if only one does.
+    fn names_with_expected_values(&self) -> FxHashSet<&'s str> {
+        let Some(column) = self.column(Expected) else { return FxHashSet::default() };
+        let with_value = self.operations.iter().filter(|it| column.argument(it).is_some());
+        let names = FxHashSet::from_iter(with_value.map(|it| it.name));
+        if names.len() == 1 { names } else { FxHashSet::default() }
+    }
+
+    /// Proposes a second column of functions, such as a `mode` that makes some writes appends.
+    pub(super) fn find_function_qualifier(&mut self) {
+        let (Some(data_type), Some(functions)) = (self.data_type, self.column(F)) else { return };
+        if self.mapping.function_fields().count() > 1 {
+            return;
+        }
+        let other_function = |column: &Column, operation: &SampledCall<'_>| {
+            let word = column.argument(operation)?;
+            data_type.qualified_function(operation.function, word)
+        };
+        let n_changed = |column: &Column| {
+            let count =
+                self.operations.iter().filter(|it| other_function(column, it).is_some()).count();
+            (count > 0 && column.n_distinct <= QUALIFIERS_MAX).then_some(count)
+        };
+        let Some(column) = self.best_free(n_changed) else { return };
+        self.free.retain(|it| it.name != column.name);
+        self.proposal.guesses.push(RoleProposal {
+            fields: vec![column.name.clone()],
+            role: "a more exact function",
+            items: vec![format!("f={}", functions.name), format!("f={}", column.name)],
+        });
+        for index in 0..self.operations.len() {
+            let operation = &self.operations[index];
+            if let Some(function) = other_function(column, operation)
+                && let Some(word) = column.argument(operation)
+            {
+                self.operations[index].function = function;
+                self.translate(word, function, "standard operations");
+            }
         }
     }
 
@@ -151,7 +208,13 @@ impl<'s> MappingDraft<'s> {
         let columns = self.value_columns(&[Value, Argument]);
         match data_type {
             DataType::Set => self.returns_lists(|it| it.function == "read"),
-            DataType::Counter => columns.iter().any(|it| it.has_word("delta by increment step")),
+            DataType::Counter => {
+                let is_add = |it: &SampledCall<'_>| it.name.eq_ignore_ascii_case("add");
+                let reads_no_lists = self.operations.iter().any(|it| it.function == "read")
+                    && !self.returns_lists(|_| true);
+                columns.iter().any(|it| it.has_word("delta by increment step"))
+                    || reads_no_lists && self.operations.iter().any(is_add)
+            }
             _ => false,
         }
     }
@@ -226,7 +289,9 @@ pub(super) fn is_list(text: &str) -> bool {
 
 /// Returns whether the column holds transactions such as `[["r","x",1]]`.
 pub(super) fn holds_steps(column: &Column) -> bool {
-    column.texts().any(|it| it.starts_with("[[\""))
+    let begins_step =
+        |text: &str| text.chars().filter(|it| !it.is_whitespace()).take(3).eq("[[\"".chars());
+    column.texts().any(begins_step)
 }
 
 /// Returns the share of the rows that have a verb, and then the number of different verbs.

@@ -52,7 +52,7 @@ impl MappingProposal {
         sample: &[RawRecord],
         mapping: &FieldMapping,
     ) -> MappingProposal {
-        let table = SampleTable::new(sample);
+        let table = SampleTable::new(&without_chatter(sample, layout));
         let mut draft = MappingDraft::new(&table, layout, mapping);
         if draft.find_command_column() {
             return draft.proposal;
@@ -65,6 +65,8 @@ impl MappingProposal {
         draft.join_rows();
         if !mapping.keeps_operations_verbatim() {
             draft.find_function_meanings();
+            draft.find_function_qualifier();
+            draft.find_statuses_among_results();
             draft.find_values();
             draft.find_obstacle();
         }
@@ -165,12 +167,22 @@ impl<'s> MappingDraft<'s> {
     }
 }
 
+/// Leaves out the log messages, which have no function, event type or client.
+fn without_chatter<'r>(sample: &'r [RawRecord], layout: &FieldLayout) -> Vec<&'r RawRecord> {
+    let roles = [FieldRole::F, FieldRole::Type, FieldRole::Process, FieldRole::Id];
+    let can_tell =
+        layout.has_role(FieldRole::F) && roles[1..].iter().any(|it| layout.has_role(*it));
+    let is_operation =
+        |record: &&RawRecord| roles.iter().any(|it| layout.get(record, *it).is_some());
+    sample.iter().filter(|it| !can_tell || is_operation(it)).collect()
+}
+
 /// Returns the first of the candidates with the highest score.
 fn highest<S: PartialOrd, T>(candidates: impl Iterator<Item = (S, T)>) -> Option<T> {
     candidates.reduce(|best, next| if next.0 > best.0 { next } else { best }).map(|it| it.1)
 }
 
-/// Returns `part / whole`, or 0 if there is no whole.
+/// Returns the ratio of the two counts, or 0 if both are 0.
 fn share(part: usize, whole: usize) -> f64 {
     part as f64 / whole.max(1) as f64
 }

@@ -4,13 +4,15 @@ use std::cmp::Reverse;
 
 use squall_history::event::EventType;
 
+use super::super::name_words::is_listed;
 use super::super::result_words::{
-    looks_like_absence, looks_like_failure, option_word, says_refusal,
+    looks_like_absence, looks_like_failure, option_word, says_refusal, says_success,
 };
-use super::super::roles::FieldRole::{self, Outcome, Type};
+use super::super::roles::FieldRole::{self, Outcome, Result, Type};
 use super::super::roles::normalize_name;
 use super::super::synonyms::{EventPhase, parse_flag};
 use super::MappingDraft;
+use super::functions::{holds_steps, is_list};
 use super::table::Column;
 use super::verbs::DataType;
 
@@ -47,9 +49,7 @@ pub(in super::super) fn likeliest_meaning(word: &str, is_verbatim: bool) -> Stat
         MISMATCH
     } else if says_refusal(word) {
         FAILURE
-    } else if ["stored", "deleted", "found", "hit", "granted", "acquired", "released", "swapped"]
-        .contains(&plain.as_str())
-    {
+    } else if says_success(word) {
         SUCCESS
     } else {
         UNKNOWN
@@ -71,7 +71,38 @@ impl<'s> MappingDraft<'s> {
         }
     }
 
-    /// Of a status such as `{"code":"OK"}`, takes the inner field.
+    /// Proposes a column of results or codes as that of statuses, if it answers queries with words such
+    /// as `OK`.
+    pub(super) fn find_statuses_among_results(&mut self) {
+        if self.has_any(&[Outcome]) {
+            return;
+        }
+        let codes = self.free.iter().copied().filter(|it| it.has_word("code"));
+        let mut columns = self.column(Result).into_iter().chain(codes);
+        if let Some(column) =
+            columns.find(|it| !self.mapping.mentions(&it.name) && self.holds_statuses(it))
+        {
+            self.assign(Outcome, column);
+        }
+    }
+
+    fn holds_statuses(&self, column: &Column) -> bool {
+        let answers: Vec<&str> = if self.table.columns.iter().any(holds_steps) {
+            column.texts().collect()
+        } else {
+            let queries =
+                self.operations.iter().filter(|it| is_listed("read dequeue contains", it.function));
+            queries.filter_map(|it| column.cell(it.last_row?)).collect()
+        };
+        let n_successes = answers.iter().filter(|it| says_success(it)).count();
+        let are_words = column.texts().all(|it| it.contains(char::is_alphabetic) && !is_list(it));
+        column.n_distinct <= WORDS_MAX
+            && are_words
+            && n_successes > 0
+            && 3 * n_successes >= answers.len()
+    }
+
+    /// Takes the inner field of a status such as `{"code":"OK"}`.
     fn open_status_object(&mut self) {
         let Some(outer) = self.column(Outcome) else { return };
         let is_status = |it: &&'s Column| {
@@ -94,7 +125,9 @@ impl<'s> MappingDraft<'s> {
             use EventPhase::{Completed, Returned};
             matches!(self.phase_of(it.0), Some(Returned | Completed(EventType::Ok)))
         });
-        words.retain(|it| self.phase_of(it.0).is_none());
+        words.retain(|it| {
+            self.phase_of(it.0).or(self.mapping.event_phase_of(option_word(it.0))).is_none()
+        });
         // Other rows, such as a header, are no events.
         if role == Type {
             let rows = Vec::from_iter(self.operations.iter().filter_map(|it| it.last_row));
@@ -120,6 +153,6 @@ impl<'s> MappingDraft<'s> {
     }
 }
 
-fn says_failure(word: &str) -> bool {
+pub(super) fn says_failure(word: &str) -> bool {
     looks_like_failure(&format!("\"{word}\""))
 }

@@ -36,7 +36,7 @@ pub(super) struct Column {
 }
 
 impl SampleTable {
-    pub(super) fn new(sample: &[RawRecord]) -> SampleTable {
+    pub(super) fn new(sample: &[&RawRecord]) -> SampleTable {
         let n_rows = sample.len().min(CONSECUTIVE_ROWS_MAX);
         let mut table = SampleTable { columns: Vec::new(), n_rows };
         for (row, record) in sample.iter().enumerate() {

@@ -7,7 +7,7 @@ use super::super::roles::FieldRole::{Begin, End, Time};
 use super::table::Column;
 use super::{MappingDraft, highest};
 
-/// From this many rows on, a trend in the values is no accident.
+/// Minimum number of rows in which a trend is no accident.
 const TREND_ROWS_MIN: usize = 8;
 
 /// A column whose values could be timestamps.
@@ -96,7 +96,7 @@ impl<'s> MappingDraft<'s> {
         parsed.filter(TimeColumn::could_be_clock).collect()
     }
 
-    /// Of several possible pairs, takes the one that gives the shortest operations.
+    /// Takes the pair of columns that gives the shortest operations.
     pub(super) fn find_interval(&mut self) {
         let has_interval = self.has_any(&[Begin]) && self.has_any(&[End, Time]);
         if has_interval || self.invocation_flags().contains(&false) {

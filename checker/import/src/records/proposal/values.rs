@@ -2,23 +2,24 @@
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::super::roles::FieldRole::{Argument, Expected, Key, New, Result, Value};
+use super::super::roles::FieldRole::{Argument, Expected, Key, New, Outcome, Result, Value};
 use super::functions::{holds_steps, is_list};
+use super::statuses::says_failure;
 use super::table::{Column, SampledCall};
 use super::verbs::DataType;
 use super::{MappingDraft, highest, share};
 
 const VALUE_WORDS: &str = "value val v data body payload content item element elem member members \
     message msg doc amount delta by price reply response seen observed written entered count total \
-    balances job text n new to";
+    balances job text n new to qty quantity answer";
 const OTHER_WORDS: &str = "key k pk path url name table tenant bucket bytes size length len status \
     code latency duration elapsed took dur ms us ns attempt retries level version revision rev term \
     seq ttl region zone az host node shard partition port queue topic rowcount error err";
 
-/// A column may be the key if it has at most so many different values.
+/// Maximum number of different values in a column that is tried as the key.
 const KEYS_MAX: usize = 100;
 
-/// So many more reads must agree with a key than with none.
+/// Minimum number of further reads that must agree with a key.
 const KEY_READS_MIN: usize = 3;
 
 fn is_update(operation: &SampledCall<'_>) -> bool {
@@ -38,12 +39,39 @@ impl<'s> MappingDraft<'s> {
         if !self.has_any(&[Value, Argument]) {
             self.find_steps();
         }
+        self.correct_value_column();
         if !self.has_any(&[Value]) && !matches!(self.data_type, None | Some(DataType::Lock)) {
             self.find_argument_and_result();
         }
+        if self.data_type == Some(DataType::Set)
+            && !self.has_any(&[Result])
+            && self.operations.iter().any(|it| it.function == "contains")
+            && let Some(column) = self.best_free(|it| self.score_as_answer(it))
+        {
+            self.assign(Result, column);
+        }
         self.find_operands_of_cas();
-        if self.data_type == Some(DataType::Register) {
+        if matches!(self.data_type, Some(DataType::Register | DataType::Counter)) {
             self.find_key();
+        }
+    }
+
+    /// A column whose name suggests the value may hold only results, or the names of counters.
+    fn correct_value_column(&mut self) {
+        let Some(values) = self.column(Value) else { return };
+        let has_numbers = values.texts().any(|it| it.parse::<f64>().is_ok());
+        if self.data_type == Some(DataType::Counter)
+            && !has_numbers
+            && !self.has_any(&[Key])
+            && !self.mapping.mentions(&values.name)
+        {
+            self.assign(Key, values);
+        } else if !self.has_any(&[Argument, New])
+            && self.presence(values, is_update) == 0.0
+            && let Some(column) =
+                self.best_free(|it| self.score_as_argument(it).filter(|it| *it > 0.5))
+        {
+            self.assign(Argument, column);
         }
     }
 
@@ -99,7 +127,20 @@ impl<'s> MappingDraft<'s> {
         };
         let arguments =
             arguments.into_iter().filter_map(|it| Some((self.score_as_argument(it)?, it)));
-        let arguments = Vec::from_iter(arguments);
+        let mut arguments = Vec::from_iter(arguments);
+        // A document that is read back whole is the value, and none of its parts.
+        let documents = arguments.iter().map(|it| it.1).filter(|it| {
+            let has_key = self
+                .table
+                .columns
+                .iter()
+                .any(|part| part.overlaps(it) && part.has_word("key k id"));
+            !has_key && self.score_as_pair(it, it) > 0.0
+        });
+        let documents = Vec::from_iter(documents);
+        arguments.retain(|(_, part)| {
+            !documents.iter().any(|it| it.overlaps(part) && it.name.len() < part.name.len())
+        });
         let results = results.into_iter().filter_map(|it| Some((self.score_as_result(it)?, it)));
         let results = Vec::from_iter(results);
         let mut pairs = Vec::new();
@@ -135,6 +176,12 @@ impl<'s> MappingDraft<'s> {
         }
     }
 
+    /// Scores a column as the answers of `contains`, which other functions lack.
+    fn score_as_answer(&self, column: &Column) -> Option<f64> {
+        let is_only_on_queries = self.presence(column, is_update) == 0.0;
+        Some(self.score_as_result(column)? + f64::from(is_only_on_queries))
+    }
+
     /// Returns the share of the operations of one kind that have a text in `column`.
     fn presence(&self, column: &Column, is_chosen: fn(&SampledCall<'_>) -> bool) -> f64 {
         let chosen = self.operations.iter().filter(|it| is_chosen(it));
@@ -152,7 +199,11 @@ impl<'s> MappingDraft<'s> {
         }
         let is_only_on_updates = self.presence(column, |it| it.function == "read") == 0.0;
         // An increment needs no amount, and mostly returns the new count.
-        if is_counter && !is_only_on_updates && !column.has_word("value val amount delta by") {
+        if is_counter
+            && !is_only_on_updates
+            && !column.has_word("value val amount delta by")
+            && self.score_as_pair(column, column) == 0.0
+        {
             return None;
         }
         let variety = share(column.n_distinct, column.texts().count());
@@ -181,7 +232,17 @@ impl<'s> MappingDraft<'s> {
     /// Measures how well the results follow from the arguments. A key is also "written" and "read",
     /// but it has few values, and no other column predicts it.
     fn score_as_pair(&self, argument: &Column, result: &Column) -> f64 {
-        if !matches!(self.data_type, Some(DataType::Register | DataType::Queue)) {
+        let is_counter = self.data_type == Some(DataType::Counter);
+        if !is_counter && !matches!(self.data_type, Some(DataType::Register | DataType::Queue)) {
+            return 0.0;
+        }
+        // The fields of one document are not each other's results.
+        let is_in_all = |column| self.presence(column, |_| true) > 0.9;
+        if argument.field == result.field
+            && argument.name != result.name
+            && is_in_all(argument)
+            && is_in_all(result)
+        {
             return 0.0;
         }
         let updates = self.operations.iter().filter(|it| is_update(it));
@@ -190,7 +251,7 @@ impl<'s> MappingDraft<'s> {
         let results = Vec::from_iter(queries.filter_map(|it| result.result(it)));
         let matches = FxHashSet::from_iter(results.iter().filter(|it| written.contains(*it)));
         let is_constant = argument.n_distinct == 1 && results.len() > 2;
-        if matches.is_empty() || is_constant {
+        if !is_counter && (matches.is_empty() || is_constant) {
             return 0.0;
         }
         let mut keys = vec![self.column(Key)];
@@ -201,7 +262,8 @@ impl<'s> MappingDraft<'s> {
         }
         let n_latest =
             keys.into_iter().map(|key| self.count_latest_reads(argument, result, [key, None]));
-        let n_agreements = n_latest.max().unwrap_or(0) + matches.len();
+        let n_latest = n_latest.max().unwrap_or(0);
+        let n_agreements = if is_counter { 2 * n_latest } else { n_latest + matches.len() };
         share(n_agreements, 2 * results.len())
     }
 
@@ -212,6 +274,9 @@ impl<'s> MappingDraft<'s> {
         result: &Column,
         key_parts: [Option<&Column>; 2],
     ) -> usize {
+        if self.data_type == Some(DataType::Counter) {
+            return self.count_reads_of_sums(argument, result, key_parts);
+        }
         let mut latest = FxHashMap::default();
         let mut changed = FxHashSet::default();
         let mut n_reads = 0;
@@ -229,7 +294,47 @@ impl<'s> MappingDraft<'s> {
         n_reads
     }
 
-    /// Of the columns that only a `cas` has, the expected value is the one that was written before.
+    /// Counts the reads that return the sum of the earlier amounts of their key, if it has several.
+    fn count_reads_of_sums(
+        &self,
+        argument: &Column,
+        result: &Column,
+        key_parts: [Option<&Column>; 2],
+    ) -> usize {
+        let number = |text: Option<&str>| text?.parse::<i32>().ok().map(i64::from);
+        let mut sums: FxHashMap<_, (i64, usize)> = FxHashMap::default();
+        let mut n_reads = 0;
+        for operation in &self.operations {
+            let key = key_parts.map(|part| part?.cell(operation.first_row));
+            let (sum, n_amounts) = sums.entry(key).or_default();
+            let amount = number(argument.argument(operation));
+            if self
+                .column(Outcome)
+                .and_then(|it| it.cell(operation.last_row?))
+                .is_some_and(says_failure)
+            {
+                continue;
+            }
+            match (operation.function, amount) {
+                ("inc", Some(amount)) => *sum += amount,
+                ("dec", Some(amount)) => *sum -= amount,
+                ("write", Some(amount)) => *sum = amount,
+                ("read", _)
+                    if *n_amounts > 1
+                        && *sum != 0
+                        && number(result.result(operation)) == Some(*sum) =>
+                {
+                    n_reads += 1;
+                    continue;
+                }
+                _ => continue,
+            }
+            *n_amounts += 1;
+        }
+        n_reads
+    }
+
+    /// Looks among the columns that only a `cas` has. The expected value was written before.
     fn find_operands_of_cas(&mut self) {
         let is_cas: fn(&SampledCall<'_>) -> bool = |it| it.function == "cas";
         let Some(written) = [Argument, New, Value].into_iter().find_map(|it| self.column(it))

@@ -19,26 +19,31 @@ use DataType::{Bank, Counter, Lock, Queue, Register, Set};
 const READS: &str = "read get select load lookup find fetch query retrieve view show deref peek";
 
 /// Each data type's functions, with their verbs.
-const VERBS: [(DataType, &str, &str); 23] = [
+const VERBS: [(DataType, &str, &str); 28] = [
     (Register, "read", READS),
     (Register, "read", "range hget lesen lire leer lecture"),
     (Register, "write", "schreiben écrire ecrire escribir écriture"),
     (Register, "write", "write put set store save update upsert replace insert post reset hset"),
-    (Register, "delete", "delete del remove erase unlink hdel d"),
-    (Register, "cas", "cas"),
+    (Register, "delete", "delete del remove erase unlink hdel d rm evict invalidate purge"),
+    (Register, "cas", "cas checkandset testandset checkandput"),
     (Register, "append", "append"),
     (Counter, "read", READS),
-    (Counter, "read", "count total value"),
+    (Counter, "read", "count total value balance"),
     (Counter, "inc", "inc increment incrby hincrby incrementandget addandget add update bump"),
+    (Counter, "inc", "getandadd getandincrement fetchadd fetchandadd credit deposit"),
+    (Counter, "dec", "getanddecrement subtractandget fetchsub sub debit withdraw"),
     (Counter, "dec", "dec decrement decrby decrementandget subtract"),
     (Counter, "write", "write reset"),
     (Set, "read", READS),
     (Set, "read", "list scan members smembers"),
+    (Set, "read", "elements items values all dump"),
     (Set, "add", "add insert put sadd"),
     (Set, "remove", "remove delete del erase discard srem"),
     (Set, "contains", "contains exists sismember"),
     (Queue, "enqueue", "enqueue push lpush rpush send publish produce offer put add submit"),
     (Queue, "dequeue", "dequeue pop lpop rpop blpop brpop poll receive recv consume take get"),
+    (Queue, "enqueue", "post emit"),
+    (Queue, "dequeue", "receiveanddelete pull next shift"),
     (Lock, "acquire", "acquire obtain take"),
     (Lock, "release", "release free"),
     (Bank, "transfer", "transfer move pay"),
@@ -60,6 +65,19 @@ impl DataType {
         };
         let mut entries = VERBS.iter().filter(|it| it.0 == self);
         entries.find(|it| is_listed(it.2, known)).map(|it| it.1)
+    }
+
+    /// Returns the other function that `function` becomes if its row also has `word`.
+    pub(super) fn qualified_function(self, function: &str, word: &str) -> Option<&'static str> {
+        let word = word.to_lowercase();
+        match (self, function) {
+            (Register, "write") if word == "append" => Some("append"),
+            (Counter, "inc") if is_listed("- minus down out negative withdrawal", &word) => {
+                Some("dec")
+            }
+            (Counter, "inc") => self.function_for_verb(&word).filter(|it| *it == "dec"),
+            _ => None,
+        }
     }
 
     /// Returns the function of this data type that a name such as `kv.v1.Store/GetItem` stands for.

@@ -1,0 +1,84 @@
+//! Finds the fields that explain the contradictions in a history, whatever their names.
+
+use rustc_hash::FxHashSet;
+use squall_history::operation::{Operation, Outcome};
+
+use super::super::columns::FieldColumn;
+use super::super::contradictions::count_contradictions;
+use super::super::is_read_only_function;
+use super::super::mapping::FieldMapping;
+use super::super::synonyms::parse_flag;
+use super::RoleProposal;
+use super::outcomes::{NO_EFFECT, WEAK_READS};
+
+/// The highest probability that marks fall on the contradictions by chance.
+const COINCIDENCE_MAX: f64 = 0.05;
+
+/// In a file with no more marks than this, one contradiction is evidence enough.
+const FEW_MARKS: usize = 2;
+
+/// Parts of names that describe the store's state, on which a bug may well depend.
+const STATE_NAMES: [&str; 6] = ["term", "epoch", "leader", "shard", "batch", "build"];
+
+impl FieldColumn<'_> {
+    fn is_incidental(&self) -> bool {
+        self.is_metadata() || self.name_contains(&STATE_NAMES)
+    }
+
+    fn is_read(&self, operation: &Operation) -> bool {
+        is_read_only_function(self.history.function(operation))
+    }
+
+    /// Considers the field as a mark of operations that do not count, if the history has hardly any
+    /// contradictions without them.
+    pub(super) fn as_explaining_mark(&self, mapping: &FieldMapping) -> Option<RoleProposal> {
+        let is_mark = |json: &str| mapping.is_set(json);
+        let marked = Vec::from_iter(self.present().filter(|(_, json)| is_mark(json)));
+        let are_reads = marked.iter().all(|(it, _)| self.is_read(it));
+        let are_flags =
+            marked.iter().all(|(it, json)| !self.is_read(it) && parse_flag(json).is_some());
+        let may_be_past = are_reads && self.name_contains(&["version", "revision"]);
+        if marked.is_empty() || self.is_incidental() && !may_be_past || !(are_reads || are_flags) {
+            return None;
+        }
+        let operations = self.history.operations.iter();
+        let n_alike = operations.filter(|it| self.is_read(it) == are_reads).count();
+        let share = marked.len() as f64 / n_alike as f64;
+        let n_before = count_contradictions(self.history, |_| false);
+        let n_after = count_contradictions(self.history, |index| {
+            self.values[index].is_some_and(|[_, json]| is_mark(json))
+        });
+        let n_explained = n_before.saturating_sub(n_after);
+        let is_unlikely = share.powf(n_explained as f64) <= COINCIDENCE_MAX
+            || marked.len() <= FEW_MARKS && share <= 0.5;
+        if n_explained <= n_after || !is_unlikely {
+            return None;
+        }
+        Some(self.propose_meaning("refused", if are_reads { WEAK_READS } else { NO_EFFECT }))
+    }
+
+    /// Returns whether the field sorts the updates into kinds, while several results contradict them.
+    /// To ignore it would probably accuse a correct store.
+    pub(crate) fn may_change_updates(&self) -> bool {
+        let mut of_reads = FxHashSet::default();
+        let mut of_updates = FxHashSet::default();
+        let mut has_repeat = false;
+        for (operation, values) in self.history.operations.iter().zip(&self.values) {
+            let value = values.map(|[_, json]| json);
+            if operation.outcome != Outcome::Ok {
+                continue;
+            } else if self.is_read(operation) {
+                of_reads.insert(value);
+            } else {
+                has_repeat |= !of_updates.insert((self.history.function(operation), value))
+                    && value.is_some();
+            }
+        }
+        let n_functions = FxHashSet::from_iter(of_updates.iter().map(|it| it.0)).len();
+        of_reads.len() == 1
+            && of_updates.len() > n_functions
+            && has_repeat
+            && !self.is_incidental()
+            && count_contradictions(self.history, |_| false) > 1
+    }
+}
