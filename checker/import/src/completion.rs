@@ -4,13 +4,13 @@ use squall_history::History;
 use squall_history::error::{ReadAnswer, ReadErrorKind};
 use squall_history::operation::NEVER_NS;
 
+use super::FieldMapping;
 use super::gaps::FieldGaps;
 use super::interpret::{HistoryInterpretations, Relevance};
 use super::interval_fit::IntervalMisfit;
 use super::records::{RoleProposal, count_distinct_results, count_reads_of_written_values};
 use super::repairs::OWN_MODEL_ADVICE;
 use super::saved_file::SavedFile;
-use super::{FieldMapping, format_name_list};
 
 /// Each proposal that is tried costs one reading of the file.
 const TRIALS_MAX: usize = 12;
@@ -98,7 +98,10 @@ impl Completion {
                     return;
                 }
                 Err(ReadErrorKind::Question(question)) => likeliest_answer(question.answers),
-                Err(_) => None,
+                Err(_) => {
+                    let item = proposal.result_field.map(|name| format!("result={name}"));
+                    item.filter(|it| !self.gaps.items.contains(it)).map(|it| vec![it])
+                }
             };
             match items {
                 Some(items) => self.gaps.items = self.items_with(&items),
@@ -142,12 +145,10 @@ impl Completion {
             self.gaps.items.extend(first.items.clone());
         }
         self.gaps.items.extend(file.omissions.gaps.items.clone());
-        if let Some(name) = &file.omissions.gaps.suspect {
+        if let Some(suspicion) = &file.omissions.gaps.suspicion {
             let option = saved.options.fields.to_fields_option(self.gaps.items.clone());
             self.gaps.obstacle.get_or_insert(format!(
-                "only updates differ in {}, and several results contradict them; if the field changes \
-                 nothing, type `{option}`; otherwise, {OWN_MODEL_ADVICE}",
-                format_name_list(&[name])
+                "{suspicion}; if the field changes nothing, type `{option}`; otherwise, {OWN_MODEL_ADVICE}"
             ));
         }
         self.file = Some(file);
@@ -192,6 +193,10 @@ pub(crate) fn read_with_proposal(
 fn orders_many_operations(history: &History) -> bool {
     let last_ns = history.operations.iter().map(|it| it.invoked_ns).max().unwrap_or_default();
     let ends = history.operations.iter().map(|it| it.returned_ns).filter(|ns| *ns != NEVER_NS);
+    // A field that is mostly 0 would leave most operations without an end.
+    if 4 * ends.clone().count() < history.operations.len() {
+        return false;
+    }
     let n_preceding = ends.clone().filter(|end_ns| *end_ns < last_ns).count();
     history.has_real_time() && n_preceding > 0 && 4 * n_preceding >= ends.count()
 }

@@ -20,8 +20,8 @@ pub struct FieldGaps {
     pub items: Vec<String>,
     /// Why no command is proposed, and what to do instead.
     pub obstacle: Option<String>,
-    /// A field that probably changes what updates do, although no role fits it.
-    pub(crate) suspect: Option<String>,
+    /// Why a field that no role fits probably matters.
+    pub(crate) suspicion: Option<String>,
 }
 
 impl FieldGaps {
@@ -65,8 +65,8 @@ impl FieldGaps {
         }
         fields.dedup();
         let items = fields.iter().map(|name| format!("ignore={name}")).collect();
-        let suspect = columns.iter().find(|it| it.may_change_updates()).map(|it| it.name.clone());
-        FieldGaps { fields, proposals, items, obstacle: None, suspect }
+        let suspicion = columns.iter().find_map(FieldColumn::find_suspicion);
+        FieldGaps { fields, proposals, items, obstacle: None, suspicion }
     }
 }
 

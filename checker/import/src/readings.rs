@@ -65,7 +65,7 @@ pub(crate) fn add_readings(
             }
             completion => FieldGaps { fields: gaps.fields, ..completion.gaps },
         },
-        None => FieldGaps { proposals: Vec::new(), suspect: None, ..gaps },
+        None => FieldGaps { proposals: Vec::new(), suspicion: None, ..gaps },
     };
     if ambiguities.origin != FileOrigin::Tool {
         account_for_unread_rows(set, std::mem::take(&mut ambiguities.unread_rows));

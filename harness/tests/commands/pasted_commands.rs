@@ -6,7 +6,84 @@ use std::fs;
 use crate::common::{CapturedOutput, Squall, exit_code};
 
 /// Each file is correct with the first text in the place of `@`, and broken with the second.
-const FILES: [(&str, [&str; 2]); 17] = [
+const FILES: [(&str, [&str; 2]); 32] = [
+    // Words that refuse a lock are no successes.
+    (
+        "client,op,start,end,result\na,lock,1,2,ok\nb,lock,3,4,@\na,unlock,7,8,ok\n",
+        ["denied", "ok"],
+    ),
+    (
+        "client,op,start,end,returned\na,try_lock,11,12,t\nb,try_lock,13,14,@\na,unlock,17,18,t\n",
+        ["f", "t"],
+    ),
+    // One mark on one wrong read explains nothing, but marks on all of several do.
+    (
+        "start,end,client,op,value,slow\n1,2,a,write,1,no\n3,4,b,read,1,no\n5,6,a,write,2,no\n7,8,b,read,2,no\n\
+         9,10,b,read,@,yes\n",
+        ["2", "1"],
+    ),
+    (
+        "start,end,client,op,value,zz\n1,2,a,write,1,no\n3,4,a,write,2,yes\n5,6,b,read,1,\n7,8,a,write,3,no\n\
+         9,10,a,write,4,yes\n11,12,b,read,3,\n13,14,a,write,5,no\n15,16,a,write,6,no\n17,18,a,write,7,no\n\
+         19,20,a,write,8,no\n21,22,b,read,@,\n",
+        ["8", "7"],
+    ),
+    (
+        "client,op,body,peek,start,end,result\na,send,x,,1,2,ok\na,send,y,,3,4,ok\nm,receive,x,yes,5,6,ok\n\
+         b,receive,x,no,7,8,ok\nb,receive,@,no,9,10,ok\n",
+        ["y", "x"],
+    ),
+    // A second column changes the function.
+    (
+        "teller,op,amount,direction,balance,start,end\nt,add,100,credit,,1,2\nu,read,,,100,3,4\n\
+         t,add,30,debit,,5,6\nu,read,,,@,7,8\n",
+        ["70", "130"],
+    ),
+    (
+        "client,op,key,value,mode,start,end\na,write,k,foo,overwrite,1,2\nb,read,k,foo,,3,4\na,write,k,bar,append,5,6\n\
+         b,read,k,@,,7,8\n",
+        ["foobar", "bar"],
+    ),
+    (
+        "client,cmd,key,value,flags,reply,start,end\na,SET,k,x,NX,OK,1,2\nb,SET,k,y,NX,@,3,4\nc,GET,k,,,x,5,6\n",
+        ["(nil)", "OK"],
+    ),
+    (
+        "client,command,key,data,response,start,end\na,get,k,,MISS,1,2\na,set,k,v1,STORED,3,4\nb,get,k,v1,HIT,5,6\n\
+         b,set,k,v2,STORED,7,8\na,get,k,@,HIT,9,10\n",
+        ["v2", "v1"],
+    ),
+    (
+        "till,op,sku,qty,start,end\nt,add,s,5,1,2\nu,add,s,3,3,4\nt,read,s,8,5,6\nu,add,s,4,7,8\nt,read,s,@,9,10\n",
+        ["12", "8"],
+    ),
+    (
+        "client,op,value,start,end,status\na,write,1,1,2,ok\nb,cas,1->2,3,4,ok\na,read,@,5,6,ok\n",
+        ["2", "1"],
+    ),
+    (
+        r#"{"time":1,"client":1,"phase":"start","call":{"op":"put","key":"k","value":1}}
+{"time":2,"client":1,"phase":"end","res":{"outcome":"ok"}}
+{"time":3,"client":2,"phase":"start","call":{"op":"get","key":"k"}}
+{"time":4,"client":2,"phase":"end","res":{"outcome":"ok","value":@}}
+"#,
+        ["1", "null"],
+    ),
+    (
+        "starting the test, please wait\nlevel=info msg=ready\nstart=1 end=2 client=a op=write value=1\n\
+         start=3 end=4 client=a op=write value=2\nstart=5 end=6 client=b op=read value=@\n",
+        ["2", "1"],
+    ),
+    // Transactions as text. The broken one has a write skew.
+    (
+        "client\tops\tstart\tend\toutcome\na\tr(x)=nil; w(y)=1\t1\t4\tcommit\nb\tr(y)=@ w(x,1)\t2\t5\tcommit\n",
+        ["1", "nil"],
+    ),
+    (
+        "client,start,end,reads,writes,status,rolled_back\na,1,2,,x=1;y=1,ok,false\nb,3,4,x=1,x=2,ok,true\n\
+         a,5,6,x=@;y=1,,ok,false\n",
+        ["1", "2"],
+    ),
     (
         "from,to,owner,action,lock,result\n1,2,a,acquire,x,ok\n3,4,b,acquire,@,ok\n5,6,a,release,x,ok\n\
          7,8,b,release,@,ok\n9,10,b,acquire,x,ok\n",
@@ -156,4 +233,37 @@ fn no_command_is_proposed_for_a_data_type_without_a_model() {
         assert!(exit_code(&output) > 1 && printed.contains(name), "{printed}");
         assert!(printed.contains("--model-program") && !printed.contains("--fields"), "{printed}");
     }
+}
+
+#[test]
+fn a_field_or_a_status_that_probably_matters_gives_no_verdict() {
+    let files = [
+        (
+            "start,end,client,op,value,token\n1,2,a,add,5,p\n3,4,a,add,5,p\n5,6,b,read,5,\n7,8,a,add,1,q\n9,10,b,read,6,\n",
+            "only updates differ in `token`",
+        ),
+        (
+            "start,end,client,op,key,value,if_absent,status\n1,2,a,put,k,1,false,OK\n3,4,b,put,k,2,true,OK\n\
+             5,6,a,get,k,1,,OK\n",
+            "`--fields ok=WORD`",
+        ),
+        (
+            "start,end,client,op,value,status\n1,2,a,write,1,200\n3,4,b,write,2,403\n5,6,a,read,2,200\n",
+            "invalid with `--fields fail=403`",
+        ),
+        (
+            "start,end,client,op,fencing_token\n1,2,a,acquire,7\n3,4,a,release,\n5,6,b,acquire,6\n",
+            "`--model fenced-lock`",
+        ),
+    ];
+    let squall = Squall::new().with_default_output();
+    for (text, reason) in files {
+        fs::write(squall.dir().join("history.log"), text).unwrap();
+        let output = squall.run(&["check", "history.log"]);
+        let printed = Vec::from_iter(output.text().split_whitespace()).join(" ");
+        assert!(exit_code(&output) == 2 && printed.contains(reason), "{printed}");
+        assert_eq!(proposed_command(&output), None, "{printed}");
+    }
+    fs::write(squall.dir().join("history.log"), files[1].0).unwrap();
+    assert_eq!(exit_code(&squall.run(&["check", "history.log", "--fields", "ok=OK"])), 1);
 }

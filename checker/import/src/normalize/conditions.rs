@@ -445,7 +445,11 @@ impl<'a> Normalizer<'a> {
             (_, Some(text @ ("0" | "null"))) if text == "0" || context.writes_return_ok => {
                 *operation = operation.with_unknown_outcome();
             }
-            (_, Some(text)) if text.starts_with('"') && looks_like_absence(text) => {
+            (_, Some(text))
+                if text.contains(char::is_alphabetic)
+                    && text != "null"
+                    && looks_like_absence(text) =>
+            {
                 *operation = operation.with_unknown_outcome();
             }
             _ if lacks_status => *operation = operation.with_unknown_outcome(),

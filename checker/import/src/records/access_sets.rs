@@ -4,6 +4,8 @@
 //! The sets do not say which came first. A read precedes the writes, unless it returned the
 //! transaction's own write.
 
+use serde::Deserialize;
+use serde_json::value::RawValue;
 use squall_history::extra_fields::object_fields;
 
 use super::mapping::FieldMapping;
@@ -11,18 +13,28 @@ use super::record::{RawRecord, unquote};
 use super::roles::FieldRole;
 use super::step_objects::step_value_to_json;
 
-const READS: [&str; 3] = ["reads", "read_set", "readSet"];
-const WRITES: [&str; 3] = ["writes", "write_set", "writeSet"];
+const READS: [&str; 4] = ["read", "reads", "read_set", "readSet"];
+const WRITES: [&str; 4] = ["write", "writes", "write_set", "writeSet"];
 
 /// A key and a value, both as JSON.
 type AccessJson = (String, String);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AccessEntry<'j> {
+    #[serde(borrow)]
+    key: &'j RawValue,
+    #[serde(borrow)]
+    value: &'j RawValue,
+}
 
 fn is_set(name: &str) -> bool {
     READS.contains(&name) || WRITES.contains(&name)
 }
 
-/// Returns `None` unless the set is missing, an object, or a text such as `x=1;y=2`.
-fn parse_set(record: &RawRecord, names: [&str; 3]) -> Option<Vec<AccessJson>> {
+/// Returns `None` unless the set is missing, an object, a list of keys with values, or a text such as
+/// `x=1;y=2`.
+fn parse_set(record: &RawRecord, names: [&str; 4]) -> Option<Vec<AccessJson>> {
     let json = names.into_iter().find_map(|name| record.get(name)).filter(|it| *it != "null");
     if let Some(text) = json.filter(|it| it.starts_with('"')).map(unquote) {
         let parse = |entry: &str| {
@@ -30,6 +42,12 @@ fn parse_set(record: &RawRecord, names: [&str; 3]) -> Option<Vec<AccessJson>> {
             Some((serde_json::Value::from(key).to_string(), step_value_to_json(value)))
         };
         return text.split([';', ',', ' ', '|']).filter(|it| !it.is_empty()).map(parse).collect();
+    }
+    if let Some(list) = json.filter(|it| it.starts_with('[')) {
+        let entries: Vec<AccessEntry<'_>> = serde_json::from_str(list).ok()?;
+        return Some(
+            entries.iter().map(|it| (it.key.get().to_owned(), it.value.get().to_owned())).collect(),
+        );
     }
     let entries = object_fields(json.unwrap_or("{}").as_bytes()).ok()?;
     let accesses = entries.iter().map(|(key, value)| {

@@ -40,12 +40,19 @@ pub(crate) fn doubt_conditional_successes(
         let last_ns = last_reads_ns.entry((read.key, value)).or_insert(0);
         *last_ns = read.invoked_ns.max(*last_ns);
     }
-    let mut first_values = FxHashMap::default();
-    for write in conditional.filter(|it| it.outcome == Outcome::Ok) {
-        let Some((ValueId::NULL, value)) = history.values.pair(write.argument) else { continue };
-        let first = *first_values.entry(write.key).or_insert(value);
-        let outlasts =
-            last_reads_ns.get(&(write.key, first)).is_some_and(|ns| *ns > write.returned_ns);
+    let mut stored_values = FxHashMap::default();
+    for write in history.operations.iter().filter(|it| it.outcome == Outcome::Ok) {
+        if write.f == OpFunction::Write {
+            stored_values.insert(write.key, write.argument);
+        }
+        let (OpFunction::Cas, Some((ValueId::NULL, value))) =
+            (write.f, history.values.pair(write.argument))
+        else {
+            continue;
+        };
+        let older = *stored_values.entry(write.key).or_insert(value);
+        let outlasts = older != ValueId::NULL
+            && last_reads_ns.get(&(write.key, older)).is_some_and(|ns| *ns > write.returned_ns);
         if outlasts && !last_reads_ns.contains_key(&(write.key, value)) {
             let line = write.invoke_line();
             return Some(RowDoubt {

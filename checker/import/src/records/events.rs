@@ -20,7 +20,7 @@ use super::key_spellings::KeySpellings;
 use super::layout::{FieldLayout, RoleValues};
 use super::mapping::FieldMapping;
 use super::outcomes::StatusMeaning;
-use super::record::{RawRecord, plain_text, unquote, unwrap_nullable};
+use super::record::{RawRecord, is_list_of_lists, plain_text, unquote, unwrap_nullable};
 use super::result_words::looks_like_failure;
 use super::roles::{FieldRole, normalize_name};
 use super::source::error_at_line;
@@ -224,7 +224,7 @@ impl<'a> EventCollector<'a> {
     /// Only a completion or a transaction can do without a function.
     fn is_no_operation(&self, values: &RoleValues<'_>) -> bool {
         let lacks = |role| values.non_null(role).is_none();
-        let is_txn = || values.get(FieldRole::Value).is_some_and(|it| it.starts_with("[["));
+        let is_txn = || values.get(FieldRole::Value).is_some_and(is_list_of_lists);
         // Such a row of a table is a title or has totals.
         let needs_function = || {
             self.empty_is_null

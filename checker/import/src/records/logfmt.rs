@@ -5,6 +5,7 @@ use squall_history::event::EventType;
 
 use super::cells::{cell_to_json, go_slice_to_json};
 use super::dates::parse_date_ns;
+use super::proposal::has_verb;
 use super::record::{RawRecord, unquote};
 use super::roles::{FieldRole, normalize_name};
 use super::synonyms::{EventPhase, FunctionMeaning};
@@ -43,6 +44,8 @@ pub(super) fn is_logfmt(head: &str) -> bool {
         roles.clone().any(|role| role == FieldRole::F)
             || roles.count() > FIELDS_MIN
             || record.fields.iter().any(names_function)
+            || record.fields.len() > FIELDS_MIN
+                && record.fields.iter().any(|(_, json)| has_verb(&unquote(json)))
     };
     records.is_some_and(|records| records.iter().any(has_function))
 }

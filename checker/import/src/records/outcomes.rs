@@ -91,7 +91,11 @@ impl EventCollector<'_> {
         }
         if mapped.is_none() && is_ambiguous_status(&word) {
             self.diagnostics.update_ambiguities(|ambiguities| {
-                ambiguities.ambiguous_status = Some(word.clone())
+                ambiguities.ambiguous_status = Some(word.clone());
+                // A server sends these before it looks at the data.
+                if matches!(word.as_str(), "401" | "403" | "429") {
+                    ambiguities.definite_error.get_or_insert_with(|| word.clone());
+                }
             });
             self.diagnostics.add_note(format!(
                 "`{word}` in {} was treated as an unknown outcome; if it means that the \

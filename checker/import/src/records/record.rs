@@ -257,13 +257,14 @@ impl RawRecord {
     /// Splits the arguments of a call, as in `"args":["a",1]`, if they begin with its key or are
     /// just the written value.
     fn with_named_arguments(&self, mapping: &FieldMapping) -> Option<RawRecord> {
-        let items: Vec<&RawValue> = serde_json::from_str(self.get("args")?).ok()?;
+        let list = ["args", "params"].into_iter().find(|name| self.get(name).is_some())?;
+        let items: Vec<&RawValue> = serde_json::from_str(self.get(list)?).ok()?;
         let field_with = |role| {
             let has_role =
                 |name: &str| mapping.role(name).or(FieldRole::from_field_name(name)) == Some(role);
             self.fields.iter().find(|it| has_role(&it.0))
         };
-        if mapping.keeps_operations_verbatim() || mapping.role("args").is_some() {
+        if mapping.keeps_operations_verbatim() || mapping.role(list).is_some() {
             return None;
         }
         let name = unquote(&field_with(FieldRole::F)?.1);
@@ -285,9 +286,9 @@ impl RawRecord {
             return None;
         }
         let mut record = self.clone();
-        record.fields.retain(|it| it.0 != "args");
+        record.fields.retain(|it| it.0 != list);
         for (parameter, item) in parameters.iter().zip(items) {
-            record.fields.push((format!("args.{parameter}"), item.get().to_owned()));
+            record.fields.push((format!("{list}.{parameter}"), item.get().to_owned()));
         }
         Some(record)
     }
@@ -325,6 +326,11 @@ pub(super) fn plain_text(json: &str) -> Cow<'_, str> {
     }
     let text = serde_json::from_str::<String>(json).unwrap_or_else(|_| json.to_owned());
     text.strip_prefix(':').map_or(text.clone(), str::to_owned).into()
+}
+
+/// Returns whether `json` begins like the steps of a transaction, however it is indented.
+pub(super) fn is_list_of_lists(json: &str) -> bool {
+    json.strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with('['))
 }
 
 #[cfg(test)]

@@ -76,8 +76,7 @@ pub(super) fn says_refusal(word: &str) -> bool {
 
 /// Returns whether a word such as `OK` or `granted` says that a request was carried out.
 pub(super) fn says_success(json: &str) -> bool {
-    const WORDS: &str =
-        "stored deleted found hit granted acquired released swapped queued added removed";
+    const WORDS: &str = "stored deleted found hit granted acquired released swapped queued added removed fulfilled resolved";
     let plain = normalize_name(json);
     let phase = EventPhase::from_synonym(&plain);
     matches!(phase, Some(EventPhase::Completed(EventType::Ok) | EventPhase::Returned))

@@ -21,7 +21,7 @@ fn parse_step(object: &RawValue) -> Option<String> {
     for (name, json) in object_fields(object.get().as_bytes()).ok()? {
         let role = match name.as_str() {
             "action" | "kind" => FieldRole::F,
-            "k" => FieldRole::Key,
+            "k" | "list" | "row" | "var" => FieldRole::Key,
             "v" => FieldRole::Value,
             other => FieldRole::from_field_name(other)?,
         };

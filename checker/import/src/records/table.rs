@@ -118,7 +118,9 @@ impl TableFormat {
         // A column of locks may be called `lock`.
         let below = || rows.iter().filter(|it| it.0 > *line).map(|it| &it.1);
         let has_numbers = |column: &usize| {
-            below().all(|cells| cells.get(*column).is_some_and(|it| it.parse::<f64>().is_ok()))
+            below().all(|cells| {
+                cells.get(*column).is_some_and(|it| it.starts_with(|it: char| it.is_ascii_digit()))
+            })
         };
         let is_header = names.iter().all(is_name)
             || names.iter().all(|it| it.starts_with(char::is_alphabetic))

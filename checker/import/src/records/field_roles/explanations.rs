@@ -2,6 +2,7 @@
 
 use rustc_hash::FxHashSet;
 use squall_history::operation::{Operation, Outcome};
+use squall_history::vocabulary::FieldMeaning;
 
 use super::super::columns::FieldColumn;
 use super::super::contradictions::count_contradictions;
@@ -10,12 +11,10 @@ use super::super::mapping::FieldMapping;
 use super::super::synonyms::parse_flag;
 use super::RoleProposal;
 use super::outcomes::{NO_EFFECT, WEAK_READS};
+use crate::format_name_list;
 
 /// The highest probability that marks fall on the contradictions by chance.
-const COINCIDENCE_MAX: f64 = 0.05;
-
-/// In a file with no more marks than this, one contradiction is evidence enough.
-const FEW_MARKS: usize = 2;
+const COINCIDENCE_MAX: f64 = 0.1;
 
 /// Parts of names that describe the store's state, on which a bug may well depend.
 const STATE_NAMES: [&str; 6] = ["term", "epoch", "leader", "shard", "batch", "build"];
@@ -49,17 +48,34 @@ impl FieldColumn<'_> {
             self.values[index].is_some_and(|[_, json]| is_mark(json))
         });
         let n_explained = n_before.saturating_sub(n_after);
-        let is_unlikely = share.powf(n_explained as f64) <= COINCIDENCE_MAX
-            || marked.len() <= FEW_MARKS && share <= 0.5;
-        if n_explained <= n_after || !is_unlikely {
+        // One bug may cause one contradiction and one mark, such as `slow`.
+        let is_unlikely = n_explained > 1
+            && marked.len() > 1
+            && share.powf(n_explained as f64) <= COINCIDENCE_MAX;
+        if n_explained <= n_after || !(is_unlikely || may_be_past) {
             return None;
         }
         Some(self.propose_meaning("refused", if are_reads { WEAK_READS } else { NO_EFFECT }))
     }
 
+    /// Returns why a verdict without this field would probably be wrong.
+    pub(crate) fn find_suspicion(&self) -> Option<String> {
+        let name = format_name_list(&[&self.name]);
+        if self.name_contains(&["fenc"]) && self.history.functions.find("acquire").is_some() {
+            Some(format!(
+                "{name} suggests tokens, which `--model fenced-lock` checks if they are the `result`"
+            ))
+        } else if FieldMeaning::from_field(&self.name) == Some(FieldMeaning::Limit) {
+            Some(format!("{name} suggests reads that return only a part"))
+        } else if self.may_change_updates() {
+            Some(format!("only updates differ in {name}, and several results contradict them"))
+        } else {
+            None
+        }
+    }
+
     /// Returns whether the field sorts the updates into kinds, while several results contradict them.
-    /// To ignore it would probably accuse a correct store.
-    pub(crate) fn may_change_updates(&self) -> bool {
+    fn may_change_updates(&self) -> bool {
         let mut of_reads = FxHashSet::default();
         let mut of_updates = FxHashSet::default();
         let mut has_repeat = false;

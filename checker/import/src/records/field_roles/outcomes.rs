@@ -171,6 +171,7 @@ impl FieldColumn<'_> {
     pub(super) fn as_error(&self, file: &ImportAmbiguities) -> Option<RoleProposal> {
         let errors = self.present().filter(|(_, json)| !matches!(*json, "\"\"" | "0"));
         if file.fields_with_role("error").next().is_some()
+            || self.name_contains(&["retry", "retrie"])
             || errors.clone().next().is_none()
             || errors.clone().any(|(it, _)| self.returned_a_value(it))
         {

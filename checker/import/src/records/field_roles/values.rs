@@ -88,7 +88,9 @@ impl<'h> FieldColumn<'h> {
         let mut by_key: FxHashMap<Option<KeyId>, &str> = FxHashMap::default();
         let mut successes = self.present().filter(|(it, _)| it.outcome == Outcome::Ok);
         let is_status = self.name_contains(&["code", "status"])
-            && successes.next().is_some_and(|first| successes.all(|it| it.1 == first.1));
+            && successes
+                .next()
+                .is_some_and(|first| first.1 == "200" || successes.all(|it| it.1 == first.1));
         if is_status
             || self.present().all(|(it, value)| *by_key.entry(it.key).or_insert(value) == value)
         {
@@ -217,18 +219,25 @@ impl<'h> FieldColumn<'h> {
         self.present().all(is_other_value) && (is_named || self.present().count() >= CONDITIONS_MIN)
     }
 
-    /// Considers a field that only writes have as their expiry or condition.
+    /// Considers a field that only updates have as their expiry or condition.
     pub(super) fn as_write_option(&self, mapping: &FieldMapping) -> Option<RoleProposal> {
         let mut set = self.present().filter(|(_, json)| mapping.is_set(json));
-        if !set.clone().all(|(it, _)| matches!(it.f, OpFunction::Write | OpFunction::Cas)) {
+        let may_expire = |it: &Operation| {
+            matches!(self.history.function(it), "write" | "cas" | "acquire" | "enqueue")
+        };
+        if !set.clone().all(|(it, _)| may_expire(it)) {
             return None;
         }
+        let is_on_writes =
+            set.clone().all(|(it, _)| matches!(it.f, OpFunction::Write | OpFunction::Cas));
         let (_, first) = set.next()?;
         let words = format!("{} {}", self.plain_name(), unquote(first).to_lowercase());
         let says = |parts: &[&str]| parts.iter().any(|it| words.contains(it));
         if says(&["ttl", "expir", "lifetime", "maxage", "keep", "lease", "validfor", "evict"]) {
             // Without a unit, the key may expire at any time.
             Some(self.propose_meaning("lease", "an expiry"))
+        } else if !is_on_writes {
+            None
         } else if self
             .name_contains(&["etag", "match", "ifver", "ifrev", "expect", "base", "precond"])
         {

@@ -3,7 +3,7 @@
 use super::super::mapping::FieldMapping;
 use super::super::proposal::{MappingProposal, is_named_like_client};
 use super::super::question::{FieldMappingAmbiguity, STATUS_ADVICE, quote_name};
-use super::super::record::{RawRecord, field_values, unquote};
+use super::super::record::{RawRecord, field_values, is_list_of_lists, unquote};
 use super::super::roles::FieldRole::{
     self, Argument, Begin, End, F, Id, New, Outcome, Process, Result, Time, Type, Value,
 };
@@ -23,7 +23,7 @@ impl FieldLayout {
         sample: &[RawRecord],
         mapping: &FieldMapping,
     ) -> std::result::Result<(), FieldMappingAmbiguity> {
-        let is_txn = |it: &RawRecord| self.get(it, Value).is_some_and(|it| it.starts_with("[["));
+        let is_txn = |it: &RawRecord| self.get(it, Value).is_some_and(is_list_of_lists);
         let lacks_function = !self.has_role(F) && !sample.iter().any(is_txn);
         let has_unknown_words = [Type, Outcome].into_iter().any(|role| {
             let words = field_values(self.field_name_for(role), sample);
@@ -43,7 +43,12 @@ impl FieldLayout {
                 .push(format!("Squall does not know the role of {}", format_name_list(&essential)));
         }
         let statuses = proposal.status_words();
-        if !statuses.is_empty() {
+        // The verdict asks about a field without a role.
+        let is_optional_field = proposal.field(Type).is_none()
+            && proposal
+                .field(Outcome)
+                .is_some_and(|name| self.role_of(name).is_none() && !name.contains('.'));
+        if !statuses.is_empty() && !is_optional_field {
             let words = format_name_list(&statuses);
             problems.push(format!("the meaning of {words} is unknown ({STATUS_ADVICE})"));
         }
@@ -51,7 +56,7 @@ impl FieldLayout {
         if lacks_function
             && proposal.field(F).is_none()
             && proposal.field(Value).is_none_or(|name| {
-                sample.iter().filter_map(|it| it.get(name)).all(|json| !json.starts_with("[["))
+                sample.iter().filter_map(|it| it.get(name)).all(|json| !is_list_of_lists(json))
             })
         {
             let what = "the operation's function (such as read or write)";

@@ -1,6 +1,7 @@
 //! Proposes the column of functions, the data type, and the meaning of each function.
 
 use rustc_hash::{FxHashMap, FxHashSet};
+use squall_history::vocabulary::FieldMeaning;
 
 use super::super::commands::{can_split, is_command};
 use super::super::field_roles::RoleProposal;
@@ -54,7 +55,7 @@ impl<'s> MappingDraft<'s> {
         }
         // A `type` may be that of the operation, and not of the event.
         let types = self.column(Type).filter(|column| {
-            column.texts().all(|it| self.phase_of(it).is_none())
+            column.texts().all(|it| self.phase_of(it).is_none() || is_transaction_control(it))
                 && score_as_functions(column).is_some()
         });
         let by_verbs = self.best_free(score_as_functions).or(types);
@@ -95,7 +96,12 @@ impl<'s> MappingDraft<'s> {
         let mapping = self.mapping;
         let conditional = self.names_with_expected_values();
         let meaning = |data_type: DataType, name: &str| match known(name) {
-            Some(function) => data_type.function_for_verb(function),
+            Some(function) if mapping.canonical_function(name).is_some() => {
+                data_type.function_for_verb(function)
+            }
+            Some(function) => {
+                data_type.function_for_verb(function).or_else(|| data_type.function_for(name))
+            }
             None if name.eq_ignore_ascii_case("txn") => data_type.function_for_verb("cas"),
             None => {
                 match data_type.function_for(mapping.canonical_function(name).unwrap_or(name)) {
@@ -119,6 +125,7 @@ impl<'s> MappingDraft<'s> {
             names.iter().any(|it| known(it).is_none() && meaning(data_type, it).is_some());
         // Beside unknown names, Squall cannot tell that these belong to a set or a queue.
         let is_settled = |function: &str| match data_type {
+            _ if data_type.function_for_verb(function).is_none() => false,
             DataType::Set => !has_unknown || function != "delete",
             DataType::Queue => !has_unknown || function != "send" || self.returns_lists(|_| true),
             _ => true,
@@ -141,7 +148,10 @@ impl<'s> MappingDraft<'s> {
 
     /// Returns the function that has values in a column such as `expected`, if only one does.
     fn names_with_expected_values(&self) -> FxHashSet<&'s str> {
-        let Some(column) = self.column(Expected) else { return FxHashSet::default() };
+        let is_expected =
+            |it: &&Column| FieldMeaning::from_field(&it.name) == Some(FieldMeaning::Expected);
+        let column = self.column(Expected).or(self.table.columns.iter().find(is_expected));
+        let Some(column) = column else { return FxHashSet::default() };
         let with_value = self.operations.iter().filter(|it| column.argument(it).is_some());
         let names = FxHashSet::from_iter(with_value.map(|it| it.name));
         if names.len() == 1 { names } else { FxHashSet::default() }
@@ -155,7 +165,7 @@ impl<'s> MappingDraft<'s> {
         }
         let other_function = |column: &Column, operation: &SampledCall<'_>| {
             let word = column.argument(operation)?;
-            data_type.qualified_function(operation.function, word)
+            data_type.qualified_function(operation.function, column, word)
         };
         let n_changed = |column: &Column| {
             let count =
@@ -212,7 +222,15 @@ impl<'s> MappingDraft<'s> {
                 let is_add = |it: &SampledCall<'_>| it.name.eq_ignore_ascii_case("add");
                 let reads_no_lists = self.operations.iter().any(|it| it.function == "read")
                     && !self.returns_lists(|_| true);
-                columns.iter().any(|it| it.has_word("delta by increment step"))
+                let is_amount = |column: &Column| {
+                    let mut reads = self.operations.iter().filter(|it| it.function == "read");
+                    column.has_word("amount") && reads.all(|it| column.argument(it).is_none())
+                };
+                let is_vague =
+                    self.operations.iter().any(|it| it.name.eq_ignore_ascii_case("update"));
+                columns
+                    .iter()
+                    .any(|it| it.has_word("delta by increment step") || is_vague && is_amount(it))
                     || reads_no_lists && self.operations.iter().any(is_add)
             }
             _ => false,

@@ -4,6 +4,7 @@
 //!
 //! ```text
 //! table      the sample as columns, and its rows joined into operations
+//! envelopes  the objects that wrap a request or a response
 //! functions  the column of functions; their meanings, by the vocabulary of `verbs`
 //! times      the start and the end, or one timestamp
 //! clients    the event type, and the process or ID that pairs a client's rows
@@ -14,6 +15,7 @@
 //! Once the file can be read, [`field_roles`](super::field_roles) judges the remaining fields.
 
 mod clients;
+mod envelopes;
 mod functions;
 mod statuses;
 mod table;
@@ -43,6 +45,8 @@ pub(crate) struct MappingProposal {
     pub(crate) guesses: Vec<RoleProposal>,
     /// Why no built-in model fits the file, whatever its mapping.
     pub(crate) obstacle: Option<String>,
+    /// The likeliest field of results. Once `--fields` names it, a read may lack it.
+    pub(crate) result_field: Option<String>,
 }
 
 impl MappingProposal {
@@ -57,7 +61,9 @@ impl MappingProposal {
         if draft.find_command_column() {
             return draft.proposal;
         }
+        draft.open_envelopes();
         draft.find_function_column();
+        draft.find_fields_in_envelopes();
         draft.find_interval();
         draft.find_event_type();
         draft.find_process();
@@ -69,6 +75,7 @@ impl MappingProposal {
             draft.find_statuses_among_results();
             draft.find_values();
             draft.find_obstacle();
+            draft.proposal.result_field = draft.likeliest_results().map(|it| it.name.clone());
         }
         draft.find_status_meanings();
         draft.proposal
@@ -102,6 +109,8 @@ struct MappingDraft<'s> {
     roles: Vec<(FieldRole, &'s Column)>,
     /// The columns that have none yet.
     free: Vec<&'s Column>,
+    /// The fields that wrap a request or a response.
+    envelopes: Vec<&'s str>,
     operations: Vec<SampledCall<'s>>,
     data_type: Option<DataType>,
     proposal: MappingProposal,
@@ -127,7 +136,17 @@ impl<'s> MappingDraft<'s> {
         }
         let proposal = MappingProposal::default();
         let operations = Vec::new();
-        MappingDraft { table, layout, mapping, roles, free, operations, data_type: None, proposal }
+        MappingDraft {
+            table,
+            layout,
+            mapping,
+            roles,
+            free,
+            envelopes: Vec::new(),
+            operations,
+            data_type: None,
+            proposal,
+        }
     }
 
     fn column(&self, role: FieldRole) -> Option<&'s Column> {

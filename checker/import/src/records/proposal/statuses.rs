@@ -59,6 +59,7 @@ pub(in super::super) fn likeliest_meaning(word: &str, is_verbatim: bool) -> Stat
 impl<'s> MappingDraft<'s> {
     pub(super) fn find_status_meanings(&mut self) {
         self.open_status_object();
+        self.ignore_constant_type();
         let has_outcomes = self.column(Type).is_some_and(|column| {
             let says_outcome = |it| matches!(self.phase_of(it), Some(EventPhase::Completed(_)));
             !self.layout.has_constant_type && column.texts().any(says_outcome)
@@ -74,13 +75,23 @@ impl<'s> MappingDraft<'s> {
     /// Proposes a column of results or codes as that of statuses, if it answers queries with words such
     /// as `OK`.
     pub(super) fn find_statuses_among_results(&mut self) {
-        if self.has_any(&[Outcome]) {
+        // A code tells a missing key from a failure, which a flag does not.
+        if let Some(flags) = self.column(Outcome) {
+            if flags.holds_only_flags()
+                && !self.mapping.mentions(&flags.name)
+                && let Some(codes) = self.free.iter().copied().find(|it| it.holds_http_statuses())
+            {
+                self.roles.retain(|it| it.0 != Outcome);
+                self.assign(Outcome, codes);
+            }
             return;
         }
-        let codes = self.free.iter().copied().filter(|it| it.has_word("code"));
-        let mut columns = self.column(Result).into_iter().chain(codes);
-        if let Some(column) =
-            columns.find(|it| !self.mapping.mentions(&it.name) && self.holds_statuses(it))
+        let is_candidate = |it: &&Column| {
+            let is_result = self.layout.role_of(&it.name) == Some(Result);
+            (is_result || it.has_word("code state status")) && !self.mapping.mentions(&it.name)
+        };
+        let mut columns = self.value_columns(&[Result]).into_iter().filter(is_candidate);
+        if let Some(column) = columns.find(|it| it.holds_http_statuses() || self.holds_statuses(it))
         {
             self.assign(Outcome, column);
         }
@@ -100,6 +111,18 @@ impl<'s> MappingDraft<'s> {
             && are_words
             && n_successes > 0
             && 3 * n_successes >= answers.len()
+    }
+
+    /// A logger may give all of its lines a type such as `Point`.
+    fn ignore_constant_type(&mut self) {
+        if let Some(types) = self.column(Type)
+            && types.n_distinct == 1
+            && types.texts().all(|it| self.phase_of(it).is_none())
+            && self.has_any(&[FieldRole::F])
+            && !self.mapping.mentions(&types.name)
+        {
+            self.assign(FieldRole::Ignore, types);
+        }
     }
 
     /// Takes the inner field of a status such as `{"code":"OK"}`.

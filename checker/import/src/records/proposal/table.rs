@@ -116,6 +116,10 @@ impl Column {
         self.texts().all(|it| matches!(it, "true" | "false" | "t" | "f"))
     }
 
+    pub(super) fn holds_http_statuses(&self) -> bool {
+        self.has_word("code status http") && self.texts().any(|it| it == "200")
+    }
+
     /// Returns whether the two are one column, or one is inside the other.
     pub(super) fn overlaps(&self, other: &Column) -> bool {
         let contains = |outer: &str, inner: &str| {

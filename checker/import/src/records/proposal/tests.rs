@@ -62,6 +62,30 @@ fn the_values_show_the_role_of_each_column_whatever_its_name_and_place() {
 }
 
 #[test]
+fn a_flag_of_any_name_is_proposed_only_if_it_explains_the_contradictions() {
+    for seed in 0..40 {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let is_meaningful = seed % 2 == 0;
+        let mut text = "start,end,client,op,value,zz\n".to_owned();
+        let mut stored = 0;
+        for step in 0..150 {
+            let is_marked = step > 0 && rng.random_bool(0.2);
+            if !(is_marked && is_meaningful) {
+                stored = step;
+            }
+            let seen = if step == 77 { 0 } else { stored };
+            let time = 10 * step;
+            text += &format!("{},{},a,write,{step},{is_marked}\n", time + 1, time + 2);
+            text += &format!("{},{},b,read,{seen},\n", time + 3, time + 4);
+        }
+        let file =
+            read_interpretations(text.as_bytes(), None, &ReadOptions::default(), None).unwrap();
+        let expected = if is_meaningful { "refused=zz" } else { "ignore=zz" };
+        assert_eq!(file.interpretations.omissions.gaps.items, [expected], "seed {seed}");
+    }
+}
+
+#[test]
 fn a_function_with_a_condition_is_not_guessed() {
     let names = ["GetAsync", "kv/put", "SADD", "CompareAndSetAsync", "pg_try_advisory_lock"];
     assert_eq!(names.map(guess_function), ["read", "write", "add", "cas", "acquire"].map(Some));

@@ -11,7 +11,7 @@ use super::{MappingDraft, highest, share};
 
 const VALUE_WORDS: &str = "value val v data body payload content item element elem member members \
     message msg doc amount delta by price reply response seen observed written entered count total \
-    balances job text n new to qty quantity answer";
+    balances job text n new to qty quantity answer got";
 const OTHER_WORDS: &str = "key k pk path url name table tenant bucket bytes size length len status \
     code latency duration elapsed took dur ms us ns attempt retries level version revision rev term \
     seq ttl region zone az host node shard partition port queue topic rowcount error err";
@@ -56,7 +56,7 @@ impl<'s> MappingDraft<'s> {
         }
     }
 
-    /// A column whose name suggests the value may hold only results, or the names of counters.
+    /// A column whose name suggests the value may hold only results, only arguments, or the names of counters.
     fn correct_value_column(&mut self) {
         let Some(values) = self.column(Value) else { return };
         let has_numbers = values.texts().any(|it| it.parse::<f64>().is_ok());
@@ -72,7 +72,25 @@ impl<'s> MappingDraft<'s> {
                 self.best_free(|it| self.score_as_argument(it).filter(|it| *it > 0.5))
         {
             self.assign(Argument, column);
+        } else if !self.has_any(&[Result])
+            && self.data_type != Some(DataType::Set)
+            && self
+                .operations
+                .iter()
+                .filter(|it| is_query(it))
+                .all(|it| values.result(it).is_none())
+            && let Some(column) = self.best_free(|it| {
+                let evidence = self.score_as_pair(values, it);
+                (evidence > 0.0).then_some(evidence)
+            })
+        {
+            self.assign(Result, column);
         }
+    }
+
+    pub(super) fn likeliest_results(&self) -> Option<&'s Column> {
+        let known = self.column(Result).or(self.column(Value));
+        known.or_else(|| self.best_free(|it| self.score_as_result(it)))
     }
 
     /// Transactions may have their steps twice: as they were sent, and with their results.
@@ -103,7 +121,10 @@ impl<'s> MappingDraft<'s> {
         let score = |column: &Column| {
             let is_in_all = self.operations.iter().all(|it| column.cell(it.first_row).is_some());
             // Replicas that each serve their own data are a bug.
-            if !is_in_all || column.has_word("node host server replica endpoint pod ip") {
+            if !is_in_all
+                || column.holds_http_statuses()
+                || column.has_word("node host server replica endpoint pod ip")
+            {
                 return None;
             }
             let n_reads = self.count_latest_reads(written, read, [known, Some(column)]);
@@ -201,7 +222,7 @@ impl<'s> MappingDraft<'s> {
         // An increment needs no amount, and mostly returns the new count.
         if is_counter
             && !is_only_on_updates
-            && !column.has_word("value val amount delta by")
+            && !column.has_word("value val amount delta by qty quantity")
             && self.score_as_pair(column, column) == 0.0
         {
             return None;

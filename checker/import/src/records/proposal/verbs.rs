@@ -1,7 +1,8 @@
 //! Lists the verbs with which common APIs name the operations of each data type.
 
 use super::super::name_words::{is_listed, split_words};
-use super::super::synonyms::FunctionMeaning;
+use super::super::synonyms::{FunctionMeaning, parse_flag};
+use super::table::Column;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DataType {
@@ -67,11 +68,22 @@ impl DataType {
         entries.find(|it| is_listed(it.2, known)).map(|it| it.1)
     }
 
-    /// Returns the other function that `function` becomes if its row also has `word`.
-    pub(super) fn qualified_function(self, function: &str, word: &str) -> Option<&'static str> {
+    /// Returns the other function that `function` becomes if its row has `word` in `column`.
+    pub(super) fn qualified_function(
+        self,
+        function: &str,
+        column: &Column,
+        word: &str,
+    ) -> Option<&'static str> {
         let word = word.to_lowercase();
         match (self, function) {
             (Register, "write") if word == "append" => Some("append"),
+            (Register, "write")
+                if column.has_word("tombstone") && parse_flag(&word) == Some(true) =>
+            {
+                Some("delete")
+            }
+            (Counter, "inc") if is_listed("set set_to reset absolute", &word) => Some("write"),
             (Counter, "inc") if is_listed("- minus down out negative withdrawal", &word) => {
                 Some("dec")
             }
@@ -86,6 +98,9 @@ impl DataType {
         let joined = words.concat();
         if let Some(function) = self.function_for_verb(joined.trim_end_matches("async")) {
             return Some(function);
+        }
+        if DataType::ALL.iter().any(|it| it.function_for_verb(&joined).is_some()) {
+            return None;
         }
         // A read lock is shared.
         let is_modifier = |word: &String| {
