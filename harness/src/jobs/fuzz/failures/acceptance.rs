@@ -27,11 +27,10 @@ impl CampaignRecords {
             let revealed = accepted.flat_map(|hit| {
                 let (others, hit) = (std::mem::take(&mut hit.others), &*hit);
                 let message = "this violation occurred in the same run as an accepted failure";
-                others.into_iter().map(|group| FailedSimulation {
-                    group,
-                    message: message.into(),
-                    ..hit.clone()
-                })
+                others
+                    .into_iter()
+                    .filter(|it| !it.rule.is_about_service())
+                    .map(|group| FailedSimulation { group, message: message.into(), ..hit.clone() })
             });
             let revealed: Vec<FailedSimulation> = revealed.collect();
             batch.hits.extend(revealed);

@@ -29,7 +29,7 @@ pub(crate) struct FailureGroup {
     /// The extent of the damage in the run that `folder` has, such as `14 acknowledged writes lost`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) damage: Option<String>,
-    /// Its consequences, which do not count as failures until this one is accepted.
+    /// Its consequences, which do not count as failures of their own.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) accompanied_by: BTreeSet<FailureKey>,
     /// The violation message of the group's first failure.

@@ -21,9 +21,11 @@ pub(crate) struct SeenSettings {
 }
 
 impl FailureGroup {
-    /// Returns the keys that a triage file still has to accept, with those of the consequences.
+    /// Returns the keys that a triage file still has to accept, with those of the consequences. An
+    /// outage that a failure causes is accepted with it.
     pub(in crate::jobs::fuzz) fn keys_to_accept(&self) -> Vec<&FailureKey> {
         let mut keys = Vec::from_iter(&self.accompanied_by);
+        keys.retain(|it| !it.rule.is_about_service());
         keys.extend(self.seen_with.iter().filter(|it| !it.is_accepted).map(|it| &it.key));
         if self.seen_with.is_empty() {
             keys.push(&self.key);

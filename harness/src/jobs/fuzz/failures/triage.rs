@@ -317,6 +317,8 @@ impl TriageFile {
         let names_only_rule = key.kind.is_none() && key.symptom.shapes.is_empty();
         if self.accepts(entry, failure) {
             Some((0, "the failure has come back since"))
+        } else if keys[0].settings.is_empty() && entry.failure.covers(&failure.without_settings()) {
+            Some((1, "it names no settings; add them, or `all_settings = true`"))
         } else if !failure.settings.is_empty()
             && entry.failure.covers(&failure.with_settings(&keys[0].settings))
         {

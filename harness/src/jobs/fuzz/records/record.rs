@@ -170,11 +170,12 @@ impl RunRecord {
     }
 
     /// Decides which violations count as failures. The consequences of the first one do not, unless
-    /// `all` must count.
+    /// `all` must count. A consequent outage never does: it has no kind, so an entry that accepted it
+    /// would accept any other outage too.
     pub(crate) fn count_failures(&mut self, all: bool) {
         let root = self.violations.first().map(|it| it.key.rule.clone()).unwrap_or_default();
         for RunViolation { key, failure, .. } in &mut self.violations {
-            if all || !is_consequence(&key.rule, &root) {
+            if !is_consequence(&key.rule, &root) || all && !key.rule.is_about_service() {
                 failure.get_or_insert_with(|| key.clone());
             }
         }

@@ -274,7 +274,10 @@ impl CampaignResult {
             // `replay --fixed` stops at any other violation.
             let plan = replay.filter(|it| !it.has_failed()).and_then(RunRecord::plan_file);
             let accepted = accepted.map(str::to_owned);
-            let (known, why) = known.add_passing_reruns(records.clone());
+            let (known, mut why) = known.add_passing_reruns(records.clone());
+            if self.groups.iter().any(|it| it.key.is_same_apart_from_settings(&known.key)) {
+                why.get_or_insert_with(|| "it recurred only under other settings".to_owned());
+            }
             UnresolvedFailure {
                 to_go: known.clean_runs_remaining(),
                 known,

@@ -123,7 +123,12 @@ fn the_command_for_a_crash_accepts_its_consequences_and_no_other_violation() {
     let text = render_text(&result);
     let command =
         text.lines().find(|it| it.contains("to accept it:") && it.contains("crash")).unwrap();
-    assert!(command.contains("readiness") && !command.contains("phantom"), "{text}");
+    assert!(!command.contains("readiness") && !command.contains("phantom"), "{text}");
+    let accepted = accept_all(&names[..1]);
+    let with_crash = night(&accepted, run(&[STALE]).with_violations(&names[..2]), None);
+    assert_eq!(with_crash.effective_verdict(), Verdict::Valid);
+    let hang = night(&accepted, run(&[STALE]).with_violations(&names[1..2]), None);
+    assert_eq!(hang.effective_verdict(), Verdict::Invalid);
     let other =
         text.lines().find(|it| it.contains("to accept it:") && it.contains("phantom")).unwrap();
     assert!(!other.contains("readiness"), "{text}");
