@@ -194,7 +194,12 @@ impl ReadingList<'_> {
             self.push(plain, question);
         }
         for doubt in &file.interpretations.omissions.word_doubts {
-            self.add(self.mapping.with_items(&doubt.items), self.question(doubt));
+            let mapping = self.mapping.with_items(&doubt.items);
+            let mut question = self.question(doubt);
+            if doubt.relevance == Relevance::IfUndecided {
+                question.likely_fields = Some(mapping.to_option_items().join(","));
+            }
+            self.add(mapping, question);
         }
     }
 

@@ -1,9 +1,9 @@
 //! Checks the readings of a file, and reports only a verdict that holds in all of them.
 
 use crate::check::CheckResult;
-use crate::finding::{Remedy, Rule, RuleFinding};
-use crate::formats::EventOrder;
+use crate::finding::{Assumption, Remedy, Rule, RuleFinding};
 use crate::formats::interpret::{Interpretation, ReadingQuestion, Relevance};
+use crate::formats::{EventOrder, ValueEquality};
 use crate::note::Note;
 use crate::transactions::{IsolationLevel, IsolationReport};
 use crate::verdict::Verdict;
@@ -70,6 +70,13 @@ pub(super) fn check_readings(
                         "{reason}; with {answer}, the verdict is {other}"
                     )));
                 }
+                if let Some(fields) = &question.likely_fields
+                    && question.relevance == Relevance::IfUndecided
+                    && matches!(other, Verdict::Valid | Verdict::Invalid)
+                    && let Some(finding) = result.findings.first_mut()
+                {
+                    finding.remedy.get_or_insert(Remedy::MapFields(fields.clone(), None));
+                }
                 continue;
             }
             Some(question) if !is_relevant(question.relevance, result.verdict) => continue,
@@ -130,7 +137,20 @@ fn disagreement(
                 (main_label.describe_difference(label), &main),
                 (label.describe_difference(main_label), other),
             ];
-            describe_conflict("this history can be interpreted in two ways", &alternatives)
+            let finding =
+                describe_conflict("this history can be interpreted in two ways", &alternatives);
+            let alike = ValueEquality::Alike.cli_option();
+            if main_label.flags.contains(&alike) == label.flags.contains(&alike) {
+                finding
+            } else {
+                let condition =
+                    "the client returns values in another form than it wrote them".to_owned();
+                finding.with_remedy(Remedy::Assume(Assumption {
+                    condition,
+                    option: "--values",
+                    value: "alike".into(),
+                }))
+            }
         }
     };
     main.withdrawn(finding)

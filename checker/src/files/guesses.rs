@@ -337,7 +337,11 @@ fn recheck_registers_with_inferred_start(
             // Reads that list what was written belong to another data type.
             let is_collection = |text: &str| text.starts_with(['[', '{', '#']);
             let mut writes = named(OpFunction::Write).map(|it| history.value(it.argument));
-            if is_collection(&first.value) && !writes.any(|it| is_collection(&it)) {
+            let is_other_type =
+                is_collection(&first.value) && !writes.clone().any(|it| is_collection(&it));
+            // A number such as 0 may well be both, but a text has more likely leaked from another key.
+            let has_leaked = first.value.starts_with('"') && writes.any(|it| *it == *first.value);
+            if is_other_type || has_leaked {
                 return result.withdrawn(finding);
             }
             result.withdrawn(finding.with_remedy(assume_initial_value(&first.value)))

@@ -6,7 +6,27 @@ use std::fs;
 use crate::common::{CapturedOutput, Squall, exit_code};
 
 /// Each file is correct with the first text in the place of `@`, and broken with the second.
-const FILES: [(&str, [&str; 2]); 32] = [
+const FILES: [(&str, [&str; 2]); 36] = [
+    (
+        "session,cmd,value,returned,t0,t1\n1,write,1,,101,102\n2,read,,1,103,104\n1,write,2,,105,106\n2,read,,@,107,108\n",
+        ["2", "1"],
+    ),
+    (
+        "start,end,client,rpc,value\n1,2,a,/kv.KV/Put,1\n3,4,x,partition,\n5,6,a,/kv.KV/Put,2\n7,8,b,/kv.KV/Get,@\n",
+        ["2", "1"],
+    ),
+    (
+        "client,op,key,value,response,start,end\n1,set,k,abc,STORED,1,2\n1,delete,k,,DELETED,3,4\n2,get,k,,@,5,6\nn,set,j,1,STORED,7,8\n\
+         2,get,j,,1,9,10\n",
+        ["NOT_FOUND", "abc"],
+    ),
+    (
+        r#"{"conn":1,"op":"set","value":10,"start":1,"end":2}
+{"conn":2,"op":"incr","value":5,"start":3,"end":4}
+{"conn":1,"op":"get","value":"@","start":5,"end":6}
+"#,
+        ["15", "10"],
+    ),
     // Words that refuse a lock are no successes.
     (
         "client,op,start,end,result\na,lock,1,2,ok\nb,lock,3,4,@\na,unlock,7,8,ok\n",
@@ -251,6 +271,11 @@ fn a_field_or_a_status_that_probably_matters_gives_no_verdict() {
             "start,end,client,op,value,status\n1,2,a,write,1,200\n3,4,b,write,2,403\n5,6,a,read,2,200\n",
             "invalid with `--fields fail=403`",
         ),
+        (
+            "start,end,client,ops,committed\n1,2,a,w(x)=1,false\n3,4,b,r(x)=1,true\n",
+            "invalid with `--fields fail=false`",
+        ),
+        ("start,end,client,op,key,value\n1,2,a,write,j,alpha\n3,4,b,read,k,alpha\n", "`--init"),
         (
             "start,end,client,op,fencing_token\n1,2,a,acquire,7\n3,4,a,release,\n5,6,b,acquire,6\n",
             "`--model fenced-lock`",

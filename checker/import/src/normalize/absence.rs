@@ -189,7 +189,9 @@ impl Normalizer<'_> {
                 return self.history.values.intern(&flag.to_string()).ok();
             }
         }
-        (text == "true" || !(is_acknowledgement(&text) || text == "\"\"")).then_some(result)
+        let is_word =
+            is_acknowledgement(&text) || text == "\"\"" || text.eq_ignore_ascii_case("\"deleted\"");
+        (text == "true" || !is_word).then_some(result)
     }
 
     fn infer_delete_result_kind(&self, results: &[(usize, Option<ValueId>)]) -> DeleteResultKind {

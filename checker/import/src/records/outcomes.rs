@@ -92,8 +92,9 @@ impl EventCollector<'_> {
         if mapped.is_none() && is_ambiguous_status(&word) {
             self.diagnostics.update_ambiguities(|ambiguities| {
                 ambiguities.ambiguous_status = Some(word.clone());
-                // A server sends these before it looks at the data.
-                if matches!(word.as_str(), "401" | "403" | "429") {
+                // A server sends these codes before it looks at the data.
+                let field = normalize_name(self.layout.field_name_for(role));
+                if matches!(word.as_str(), "401" | "403" | "429") || field.ends_with("committed") {
                     ambiguities.definite_error.get_or_insert_with(|| word.clone());
                 }
             });

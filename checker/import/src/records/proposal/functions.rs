@@ -6,6 +6,7 @@ use squall_history::vocabulary::FieldMeaning;
 use super::super::commands::{can_split, is_command};
 use super::super::field_roles::RoleProposal;
 use super::super::functions::FunctionMap;
+use super::super::name_words::{is_listed, split_words};
 use super::super::question::quote_name;
 use super::super::roles::FieldRole::{self, Argument, Expected, F, Key, Result, Type, Value};
 use super::super::synonyms::FUNCTIONS;
@@ -19,6 +20,8 @@ const FUNCTIONS_MAX: usize = 24;
 
 /// Maximum number of different words in a column that qualifies the functions.
 const QUALIFIERS_MAX: usize = 4;
+
+const FAULT_WORDS: &str = "partition heal kill restart pause resume isolate nemesis failover";
 
 const FUNCTION_NAMES: &str = "op func action method command cmd verb request call stmt rpc api";
 
@@ -140,6 +143,10 @@ impl<'s> MappingDraft<'s> {
                 Some("dequeue") if returns_lists => "drain",
                 _ if returns_lists && data_type != DataType::Set && is_batch_read(name) => continue,
                 Some(function) => function,
+                None if split_words(name).iter().any(|it| is_listed(FAULT_WORDS, it)) => {
+                    self.translate(name, "ignore", "faults, and no operations");
+                    continue;
+                }
                 None => continue,
             };
             self.translate(name, function, "standard operations");
@@ -315,7 +322,10 @@ pub(super) fn holds_steps(column: &Column) -> bool {
 /// Returns the share of the rows that have a verb, and then the number of different verbs.
 fn score_as_functions(column: &Column) -> Option<(f64, usize)> {
     let is_function = |text: &str| {
-        let is_data = text.contains(['{', '[', '(', '=']) || text.starts_with('/');
+        // gRPC's methods look like `/kv.Store/Put`.
+        let is_method = text.contains('.')
+            && text.rsplit('/').next().is_some_and(|it| it.starts_with(char::is_uppercase));
+        let is_data = text.contains(['{', '[', '(', '=']) || text.starts_with('/') && !is_method;
         !is_data && has_verb(text) || is_transaction_control(text)
     };
     if column.n_distinct > FUNCTIONS_MAX {

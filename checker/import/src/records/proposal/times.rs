@@ -3,7 +3,7 @@
 use super::super::clock::{RawTimestamp, TimeNotation};
 use super::super::content::{DURATION_NAMES, is_named_like_time};
 use super::super::name_words::role_by_words;
-use super::super::roles::FieldRole::{Begin, End, Time};
+use super::super::roles::FieldRole::{Begin, End, Result, Time};
 use super::table::Column;
 use super::{MappingDraft, highest};
 
@@ -98,6 +98,14 @@ impl<'s> MappingDraft<'s> {
 
     /// Takes the pair of columns that gives the shortest operations.
     pub(super) fn find_interval(&mut self) {
+        if let Some(ends) = self.column(End)
+            && ends.has_word("return returned")
+            && !self.has_any(&[Begin, Result])
+            && !self.mapping.mentions(&ends.name)
+            && self.clocks(&[ends]).is_empty()
+        {
+            self.assign(Result, ends);
+        }
         let has_interval = self.has_any(&[Begin]) && self.has_any(&[End, Time]);
         if has_interval || self.invocation_flags().contains(&false) {
             return;
