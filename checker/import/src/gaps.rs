@@ -65,7 +65,7 @@ impl FieldGaps {
         }
         fields.dedup();
         let items = fields.iter().map(|name| format!("ignore={name}")).collect();
-        let suspicion = columns.iter().find_map(FieldColumn::find_suspicion);
+        let suspicion = columns.iter().find_map(|it| it.find_suspicion(mapping));
         FieldGaps { fields, proposals, items, obstacle: None, suspicion }
     }
 }

@@ -6,7 +6,7 @@ use std::fs;
 use crate::common::{CapturedOutput, Squall, exit_code};
 
 /// Each file is correct with the first text in the place of `@`, and broken with the second.
-const FILES: [(&str, [&str; 2]); 36] = [
+const FILES: [(&str, [&str; 2]); 35] = [
     (
         "session,cmd,value,returned,t0,t1\n1,write,1,,101,102\n2,read,,1,103,104\n1,write,2,,105,106\n2,read,,@,107,108\n",
         ["2", "1"],
@@ -36,17 +36,11 @@ const FILES: [(&str, [&str; 2]); 36] = [
         "client,op,start,end,returned\na,try_lock,11,12,t\nb,try_lock,13,14,@\na,unlock,17,18,t\n",
         ["f", "t"],
     ),
-    // One mark on one wrong read explains nothing, but marks on all of several do.
+    // One mark on one wrong read explains nothing.
     (
         "start,end,client,op,value,slow\n1,2,a,write,1,no\n3,4,b,read,1,no\n5,6,a,write,2,no\n7,8,b,read,2,no\n\
          9,10,b,read,@,yes\n",
         ["2", "1"],
-    ),
-    (
-        "start,end,client,op,value,zz\n1,2,a,write,1,no\n3,4,a,write,2,yes\n5,6,b,read,1,\n7,8,a,write,3,no\n\
-         9,10,a,write,4,yes\n11,12,b,read,3,\n13,14,a,write,5,no\n15,16,a,write,6,no\n17,18,a,write,7,no\n\
-         19,20,a,write,8,no\n21,22,b,read,@,\n",
-        ["8", "7"],
     ),
     (
         "client,op,body,peek,start,end,result\na,send,x,,1,2,ok\na,send,y,,3,4,ok\nm,receive,x,yes,5,6,ok\n\
@@ -276,6 +270,12 @@ fn a_field_or_a_status_that_probably_matters_gives_no_verdict() {
             "invalid with `--fields fail=false`",
         ),
         ("start,end,client,op,key,value\n1,2,a,write,j,alpha\n3,4,b,read,k,alpha\n", "`--init"),
+        (
+            "start,end,client,op,value,partitioned\n1,2,a,write,1,no\n3,4,a,write,2,yes\n5,6,b,read,1,\n\
+             7,8,a,write,3,no\n9,10,a,write,4,yes\n11,12,b,read,3,\n13,14,a,write,5,no\n15,16,a,write,6,no\n\
+             17,18,a,write,7,no\n19,20,a,write,8,no\n21,22,b,read,8,\n",
+            "without the rows that `partitioned` marks",
+        ),
         (
             "start,end,client,op,fencing_token\n1,2,a,acquire,7\n3,4,a,release,\n5,6,b,acquire,6\n",
             "`--model fenced-lock`",

@@ -50,7 +50,7 @@ pub(super) fn is_logfmt(head: &str) -> bool {
     records.is_some_and(|records| records.iter().any(has_function))
 }
 
-/// Returns whether a line has as many pairs as an operation, and so is no mere message.
+/// Returns whether a line has enough pairs to be an operation.
 pub(super) fn has_enough_pairs(line: &str) -> bool {
     line.matches('=').count() >= FIELDS_MIN
 }

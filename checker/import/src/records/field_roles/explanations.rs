@@ -10,7 +10,7 @@ use super::super::is_read_only_function;
 use super::super::mapping::FieldMapping;
 use super::super::synonyms::parse_flag;
 use super::RoleProposal;
-use super::outcomes::{NO_EFFECT, WEAK_READS};
+use super::outcomes::WEAK_READS;
 use crate::format_name_list;
 
 /// The highest probability that marks fall on the contradictions by chance.
@@ -18,6 +18,13 @@ const COINCIDENCE_MAX: f64 = 0.1;
 
 /// Parts of names that describe the store's state, on which a bug may well depend.
 const STATE_NAMES: [&str; 6] = ["term", "epoch", "leader", "shard", "batch", "build"];
+
+/// How surely the marks of a field are related to the contradictions.
+#[derive(PartialEq, Eq)]
+enum MarkEvidence {
+    Weak,
+    Strong,
+}
 
 impl FieldColumn<'_> {
     fn is_incidental(&self) -> bool {
@@ -28,16 +35,21 @@ impl FieldColumn<'_> {
         is_read_only_function(self.history.function(operation))
     }
 
-    /// Considers the field as a mark of operations that do not count, if the history has hardly any
-    /// contradictions without them.
-    pub(super) fn as_explaining_mark(&self, mapping: &FieldMapping) -> Option<RoleProposal> {
-        let is_mark = |json: &str| mapping.is_set(json);
-        let marked = Vec::from_iter(self.present().filter(|(_, json)| is_mark(json)));
+    /// Considers a version that only some reads have as the past state that they asked for.
+    pub(super) fn as_requested_version(&self, mapping: &FieldMapping) -> Option<RoleProposal> {
+        let fits = self.name_contains(&["version", "revision"])
+            && self.present().all(|(it, _)| self.is_read(it))
+            && self.measure_marks(mapping).is_some();
+        fits.then(|| self.propose_meaning("refused", WEAK_READS))
+    }
+
+    /// Returns `None` unless most contradictions vanish without the operations that the field marks.
+    fn measure_marks(&self, mapping: &FieldMapping) -> Option<MarkEvidence> {
+        let marked = Vec::from_iter(self.present().filter(|(_, json)| mapping.is_set(json)));
         let are_reads = marked.iter().all(|(it, _)| self.is_read(it));
         let are_flags =
             marked.iter().all(|(it, json)| !self.is_read(it) && parse_flag(json).is_some());
-        let may_be_past = are_reads && self.name_contains(&["version", "revision"]);
-        if marked.is_empty() || self.is_incidental() && !may_be_past || !(are_reads || are_flags) {
+        if marked.is_empty() || !(are_reads || are_flags) {
             return None;
         }
         let operations = self.history.operations.iter();
@@ -45,21 +57,22 @@ impl FieldColumn<'_> {
         let share = marked.len() as f64 / n_alike as f64;
         let n_before = count_contradictions(self.history, |_| false);
         let n_after = count_contradictions(self.history, |index| {
-            self.values[index].is_some_and(|[_, json]| is_mark(json))
+            self.values[index].is_some_and(|[_, json]| mapping.is_set(json))
         });
         let n_explained = n_before.saturating_sub(n_after);
-        // One bug may cause one contradiction and one mark, such as `slow`.
-        let is_unlikely = n_explained > 1
-            && marked.len() > 1
-            && share.powf(n_explained as f64) <= COINCIDENCE_MAX;
-        if n_explained <= n_after || !(is_unlikely || may_be_past) {
+        if n_explained <= n_after {
             return None;
         }
-        Some(self.propose_meaning("refused", if are_reads { WEAK_READS } else { NO_EFFECT }))
+        let is_repeated = n_explained > 1 && marked.len() > 1;
+        if is_repeated && share.powf(n_explained as f64) <= COINCIDENCE_MAX {
+            Some(MarkEvidence::Strong)
+        } else {
+            Some(MarkEvidence::Weak)
+        }
     }
 
-    /// Returns why a verdict without this field would probably be wrong.
-    pub(crate) fn find_suspicion(&self) -> Option<String> {
+    /// Returns why only the user can say whether the field may be ignored.
+    pub(crate) fn find_suspicion(&self, mapping: &FieldMapping) -> Option<String> {
         let name = format_name_list(&[&self.name]);
         if self.name_contains(&["fenc"]) && self.history.functions.find("acquire").is_some() {
             Some(format!(
@@ -67,6 +80,12 @@ impl FieldColumn<'_> {
             ))
         } else if FieldMeaning::from_field(&self.name) == Some(FieldMeaning::Limit) {
             Some(format!("{name} suggests reads that return only a part"))
+        } else if !self.is_incidental() && self.measure_marks(mapping) == Some(MarkEvidence::Strong)
+        {
+            // The marks may be those of dry runs, or of the partition in which a bug loses writes.
+            Some(format!(
+                "most contradictions vanish without the rows that {name} marks; if those do not count, map it to `refused`"
+            ))
         } else if self.may_change_updates() {
             Some(format!("only updates differ in {name}, and several results contradict them"))
         } else {

@@ -111,7 +111,7 @@ pub(crate) fn propose_roles(
     }
     // Other roles change which results contradict the updates, so these come last.
     if proposals.is_empty() && !mapping.keeps_operations_verbatim() {
-        proposals.extend(fields.iter().filter_map(|it| it.as_explaining_mark(mapping)));
+        proposals.extend(fields.iter().filter_map(|it| it.as_requested_version(mapping)));
     }
     proposals
 }

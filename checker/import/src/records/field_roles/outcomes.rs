@@ -32,7 +32,7 @@ const SUCCESS_FLAGS: [&str; 10] =
 const REFUSAL_WORDS: [&str; 6] = ["miss", "missed", "lost", "noop", "skipped", "unchanged"];
 
 pub(super) const WEAK_READS: &str = "a mark of weak reads, which are not checked";
-pub(super) const NO_EFFECT: &str = "a mark of updates that had no effect";
+const NO_EFFECT: &str = "a mark of updates that had no effect";
 
 pub(in super::super) const CONDITION_RESULT: &str = "the result of an update's condition";
 

@@ -62,7 +62,7 @@ fn the_values_show_the_role_of_each_column_whatever_its_name_and_place() {
 }
 
 #[test]
-fn a_flag_of_any_name_is_proposed_only_if_it_explains_the_contradictions() {
+fn a_flag_that_explains_the_contradictions_is_left_to_the_user() {
     for seed in 0..40 {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let is_meaningful = seed % 2 == 0;
@@ -80,8 +80,10 @@ fn a_flag_of_any_name_is_proposed_only_if_it_explains_the_contradictions() {
         }
         let file =
             read_interpretations(text.as_bytes(), None, &ReadOptions::default(), None).unwrap();
-        let expected = if is_meaningful { "refused=zz" } else { "ignore=zz" };
-        assert_eq!(file.interpretations.omissions.gaps.items, [expected], "seed {seed}");
+        let gaps = &file.interpretations.omissions.gaps;
+        assert_eq!(gaps.items, ["ignore=zz"], "seed {seed}");
+        let names_refused = gaps.obstacle.as_ref().map(|it| it.contains("map it to `refused`"));
+        assert_eq!(names_refused, is_meaningful.then_some(true), "seed {seed}: {gaps:?}");
     }
 }
 

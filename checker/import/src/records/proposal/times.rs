@@ -7,7 +7,7 @@ use super::super::roles::FieldRole::{Begin, End, Result, Time};
 use super::table::Column;
 use super::{MappingDraft, highest};
 
-/// Minimum number of rows in which a trend is no accident.
+/// Minimum number of rows for a test of whether the operations are short.
 const TREND_ROWS_MIN: usize = 8;
 
 /// A column whose values could be timestamps.
