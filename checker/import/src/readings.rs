@@ -52,7 +52,8 @@ pub(crate) fn add_readings(
         None => doubt_what_cannot_be_read_again(&mut file.interpretations, &ambiguities),
     }
     let set = &mut file.interpretations;
-    if is_home_made {
+    // No tool defines a field such as `nx`, so this doubt applies to their layouts too.
+    if !set.fields.keeps_operations_verbatim() {
         let doubt = doubt_conditional_successes(&set.main.history, &ambiguities, &set.fields);
         set.omissions.row_doubts.extend(doubt);
     }
