@@ -64,6 +64,15 @@ fn write(squall: &Squall, name: &str, text: &str) {
     fs::write(squall.dir().join(name), text).expect("a test file");
 }
 
+/// Copies minikv into the test's directory, with one change to its text.
+fn copy_minikv(squall: &Squall, old: &str, new: &str) {
+    let minikv = Path::new(env!("CARGO_MANIFEST_DIR")).join("zoo/minikv");
+    for file in fs::read_dir(&minikv).unwrap().flatten().filter(|it| it.path().is_file()) {
+        let text = fs::read_to_string(file.path()).unwrap().replace(old, new);
+        write(squall, file.file_name().to_str().unwrap(), &text);
+    }
+}
+
 /// Returns the values of the harness's events called `name`.
 fn events(squall: &Squall, name: &str) -> Vec<Value> {
     let history = fs::read_to_string(squall.latest().join("history.jsonl")).expect("a history");
@@ -109,6 +118,18 @@ fn rounds_find_a_term_that_is_not_stored_from_the_history_alone() {
 }
 
 #[test]
+#[ignore = "nightly: runs clusters for minutes"]
+fn openings_find_figure_8_and_a_vote_of_an_earlier_term_in_minikv() {
+    let Some(squall) = cluster_or_skip() else { return };
+    require_python();
+    for bug in ["M21", "M07"] {
+        copy_minikv(&squall, "--bug none", &format!("--bug {bug}"));
+        let output = run(&squall, "run squall.toml --faults rounds --rate 200 --runs 25 --seed 1");
+        assert_eq!(exit_code(&output), 1, "{bug}: {}", output.text());
+    }
+}
+
+#[test]
 #[ignore = "slow: runs a real cluster"]
 fn a_store_that_cannot_take_a_padded_value_is_not_accused() {
     let Some(squall) = cluster_or_skip() else { return };
@@ -130,17 +151,13 @@ fn a_store_that_cannot_take_a_padded_value_is_not_accused() {
 fn a_diverged_follower_shows_only_once_the_leader_is_deposed() {
     let Some(squall) = cluster_or_skip() else { return };
     require_python();
-    let minikv = Path::new(env!("CARGO_MANIFEST_DIR")).join("zoo/minikv");
     let apply = "self.machine.apply(command)";
     let skipping =
         "self.machine.apply(command if self.leadership or self.machine.applied % 2 else [])";
     for (code, is_deposed, expected) in
         [(apply, true, 0), (skipping, false, 0), (skipping, true, 1)]
     {
-        for file in fs::read_dir(&minikv).unwrap().flatten().filter(|it| it.path().is_file()) {
-            let text = fs::read_to_string(file.path()).unwrap().replace(apply, code);
-            write(&squall, file.file_name().to_str().unwrap(), &text);
-        }
+        copy_minikv(&squall, apply, code);
         let plan = run(&squall, "plan squall.toml --faults one-down --time 4s --rate 200 --seed 1");
         let mut plan: Value = serde_json::from_str(&plan.stdout).unwrap();
         let schedule = plan["schedule"].as_array_mut().unwrap();

@@ -4,13 +4,14 @@
 //! round makes that node, the *pivot*, the only channel between two rivals, and switches it before
 //! either can finish.
 //!
-//! - [`choices`]: what is random
+//! - [`choices`]: what is random; [`openings`]: what is not
 //! - [`round`]: one round; [`election`]: who leads in it
 //! - [`audit`]: the reads after the bout
 
 mod audit;
 mod choices;
 mod election;
+mod openings;
 mod round;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,6 +86,8 @@ struct Bout<'a> {
     /// How long the recent elections took.
     election: Duration,
     last: Aftermath,
+    /// The majority of the first round, once that has been played.
+    first_majority: Option<Vec<usize>>,
     /// The number of writes in each large branch that no commit has erased.
     large_branches: BTreeMap<usize, u32>,
     /// The latest branch, whose writes may still be under way.
@@ -133,6 +136,7 @@ impl FaultEngine {
             end: end.min(Instant::now() + Duration::from_millis(injection.for_ms)),
             election: self.round_rules.failover / 2,
             last: Aftermath::default(),
+            first_majority: None,
             large_branches: BTreeMap::new(),
             branch: None,
             n_restarts: 0,
@@ -198,7 +202,9 @@ impl Bout<'_> {
                 self.restarting
                     .remove(&restart.context("the task that restarts a node panicked")??);
             }
-            let round = self.play_round(&RoundChoices { bout_seed: rounds.seed, number }).await?;
+            let script = if self.sees_leaders { self.style.script(number) } else { None };
+            let choices = RoundChoices { bout_seed: rounds.seed, number, script };
+            let round = self.play_round(&choices).await?;
             let is_verified = round.ok;
             self.engine.history.record(HarnessEvent::Round(round));
             ensure!(is_verified, "a packet has passed a closed gate in round {number}");

@@ -11,9 +11,6 @@ use tokio::time::{Instant, sleep};
 use super::Bout;
 use super::choices::{Aftermath, LargeBranch, PACKETS_MAX, RoundChoices, SMALL_BRANCH_MAX};
 
-/// The share of rounds that count packets without waiting for a leader, and so cut elections short.
-const BLIND_PERCENT: u32 = 15;
-
 /// The chance that data which its sender has given up arrives only after the next cut.
 const LATE_DATA_PERCENT: u32 = 70;
 
@@ -62,17 +59,27 @@ impl RoundTarget {
 impl Bout<'_> {
     pub(super) async fn play_round(&mut self, choices: &RoundChoices) -> Result<RoundRecord> {
         let mut majority = choices.majority(self.nodes.len(), &self.last);
+        let first_majority = self.first_majority.get_or_insert_with(|| majority.clone());
+        let is_repeated = choices.script.is_some_and(|it| it.repeats_first_majority);
+        if is_repeated {
+            majority.clone_from(first_majority);
+        }
         let mut record =
             RoundRecord { fault: self.id, number: choices.number, ..Default::default() };
         record.began_ns = self.engine.history.clock().now_ns();
         self.finish_branch_within(&majority).await;
         let pivot = majority.iter().copied().find(|node| self.last.majority.contains(node));
-        if let Some(pivot) = pivot.filter(|_| choices.chance("restart", self.style.restart)) {
+        if let Some(pivot) = pivot
+            && choices.restarts_pivot(self.style)
+        {
+            // A rival must time out before the restarted pivot does, and nobody knows when it will.
+            sleep((self.election / 2).mul_f64(choices.rng("pause").random())).await;
             record.restarted = self.restart(pivot).await?;
         }
         let n_acknowledged = self.engine.activity.n_acknowledged_writes();
-        let is_blind = !self.sees_leaders || choices.chance("blind", BLIND_PERCENT);
-        let crossing_before = self.connect(&majority, !is_blind);
+        let is_blind = !self.sees_leaders || choices.is_blind();
+        let odds = if is_repeated { HeldDataOdds::default() } else { self.held_data_odds() };
+        let crossing_before = self.connect(&majority, odds, !is_blind);
         let mut limit = self.rules.failover * FAILOVERS_PER_ELECTION;
         if record.restarted.is_some() {
             limit += self.rules.restart;
@@ -105,13 +112,16 @@ impl Bout<'_> {
         Ok(record)
     }
 
-    /// Lets only the nodes of `majority` talk to each other, and likewise the others. Returns the
-    /// packets between the two sides so far.
-    fn connect(&self, majority: &[usize], holds_senders: bool) -> GateCounts {
-        let odds = HeldDataOdds {
+    fn held_data_odds(&self) -> HeldDataOdds {
+        HeldDataOdds {
             lost: if self.rules.may_reset { self.style.lost_data } else { 0 },
             late: if self.rules.may_delay { LATE_DATA_PERCENT } else { 0 },
-        };
+        }
+    }
+
+    /// Lets only the nodes of `majority` talk to each other, and likewise the others. Returns the
+    /// packets between the two sides so far.
+    fn connect(&self, majority: &[usize], odds: HeldDataOdds, holds_senders: bool) -> GateCounts {
         let mut crossing = GateCounts::default();
         self.gates().update(|table| {
             table.release_senders();
@@ -237,7 +247,7 @@ impl Bout<'_> {
         Some(target)
     }
 
-    /// The first node to use up its packets is a candidate, a leader, or a client's coordinator.
+    /// The first node that sends is a candidate, a leader, or a client's coordinator.
     async fn count_packets_of_first_sender(
         &self,
         choices: &RoundChoices,
@@ -246,22 +256,33 @@ impl Bout<'_> {
     ) -> Option<RoundTarget> {
         // The data that was held does not count.
         sleep(self.settling_time()).await;
-        let mut rng = choices.rng("packets");
-        let counts = [1, 1, 2, 2, 3, rng.random_range(1..=PACKETS_MAX)];
-        let allowance = Allowance::Packets(counts[rng.random_range(0..counts.len())]);
-        let targets =
-            majority.iter().map(|it| self.choose_target(choices, majority, *it, RoundCut::Counted));
-        let mut targets = Vec::from_iter(targets);
-        self.gates()
-            .update(|table| targets.iter().for_each(|it| it.allow_sending(table, allowance)));
+        self.gates().update(|table| majority.iter().for_each(|node| table.hold_sender(*node)));
         if let Some(clients) = &self.clients {
             let newcomer = majority.iter().find(|node| !self.last.majority.contains(node));
             clients.claim(*newcomer.unwrap_or(&majority[0]));
         }
-        let first =
-            || self.gates().inspect(|table| targets.iter().position(|it| it.is_cut_off(table)));
-        self.wait_until(limit / FAILOVERS_PER_ELECTION, || first().is_some()).await;
-        Some(targets.swap_remove(first()?))
+        let limit = limit / FAILOVERS_PER_ELECTION;
+        let began = Instant::now();
+        let first_sender =
+            |table: &GateTable| majority.iter().copied().find(|it| table.is_sender_waiting(*it));
+        self.wait_until(limit, || self.gates().inspect(first_sender).is_some()).await;
+        let node = self.gates().inspect(first_sender)?;
+        let target = self.choose_target(choices, majority, node, RoundCut::Counted);
+        let mut rng = choices.rng("packets");
+        let counts = [1, 1, 2, 2, 3, rng.random_range(1..=PACKETS_MAX)];
+        // A vote is the answer to the first packet, or to the second after a pre-vote.
+        let counts = if choices.script.is_some() { &counts[..3] } else { &counts };
+        let packets = counts[rng.random_range(0..counts.len())];
+        self.gates().update(|table| {
+            target.allow_sending(table, Allowance::Packets(packets));
+            if !choices.opens_answers() {
+                target.allow_answers(table, Allowance::Packets(packets - 1));
+            }
+            table.release_senders();
+        });
+        let is_cut_off = || self.gates().inspect(|table| target.is_cut_off(table));
+        self.wait_until(limit.saturating_sub(began.elapsed()), is_cut_off).await;
+        Some(target)
     }
 
     /// Writes to each node of `majority` in turn, and returns the first that acknowledges a write.
@@ -301,7 +322,7 @@ impl Bout<'_> {
         let mut awaits_answer = false;
         self.gates().update(|table| {
             target.allow_sending(table, Allowance::CLOSED);
-            if choices.chance("answers", 50) {
+            if choices.opens_answers() {
                 target.allow_answers(table, Allowance::Open);
             }
             let can_answer = target.lost.iter().any(|it| !table.is_closed(*it, target.node));
