@@ -67,9 +67,10 @@ fn write(squall: &Squall, name: &str, text: &str) {
 /// Copies minikv into the test's directory, with one change to its text.
 fn copy_minikv(squall: &Squall, old: &str, new: &str) {
     let minikv = Path::new(env!("CARGO_MANIFEST_DIR")).join("zoo/minikv");
-    for file in fs::read_dir(&minikv).unwrap().flatten().filter(|it| it.path().is_file()) {
-        let text = fs::read_to_string(file.path()).unwrap().replace(old, new);
-        write(squall, file.file_name().to_str().unwrap(), &text);
+    let files = fs::read_dir(&minikv).expect("minikv's directory").flatten();
+    for file in files.filter(|it| it.path().is_file()) {
+        let text = fs::read_to_string(file.path()).expect("a text file").replace(old, new);
+        write(squall, &file.file_name().to_string_lossy(), &text);
     }
 }
 

@@ -31,9 +31,10 @@ const fn leader(cut: RoundCut, branch: RangeInclusive<u32>) -> ScriptedRound {
     }
 }
 
-/// The pivot votes, restarts, and is asked by a rival for the same term.
+/// The pivot votes, restarts, and is asked by a rival for the same term. The first leader then returns
+/// with a log that is longer, but older.
 const FORGOTTEN_VOTE: &[ScriptedRound] = &[
-    leader(First, 2..=3),
+    leader(First, 10..=30),
     ScriptedRound { restarts_pivot: true, ..leader(Acknowledged, 0..=1) },
     leader(Acknowledged, 0..=3),
 ];
