@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use squall_checker::check::final_state::is_proved_by_waiting;
 
+use self::scenarios::TriedScenario;
 use super::store::{ReproductionRate, ShrinkState, ShrinkStore};
 use super::{CandidateResult, PlanReduction, ShrinkHint, ShrinkOracle, shrink_plan};
 use crate::jobs::drive::{
@@ -125,6 +126,7 @@ pub(crate) fn shrink_run(options: &Options) -> Result<ShrinkResult> {
         has_conclusive_run: false,
         errors: BTreeSet::new(),
         untried_original: options.example.clone(),
+        original_scenario: None,
     };
     let plan = match before {
         Some(mut plan) if session.store.state.before.hits > 0 => {
@@ -202,6 +204,8 @@ struct ShrinkSession<'a> {
     errors: BTreeSet<String>,
     /// The original run, until its scenarios have been tried.
     untried_original: Option<RunDirectory>,
+    /// The best of those scenarios, if one has reproduced the violation.
+    original_scenario: Option<TriedScenario>,
 }
 
 impl ShrinkSession<'_> {
@@ -239,6 +243,10 @@ impl ShrinkSession<'_> {
             && let Some(calm) = self.try_without_faults(options)?
         {
             return Ok(calm);
+        }
+        // A scenario takes a fraction of a run's time. Under a limit on runs, that is no advantage.
+        if options.runs.is_none() {
+            self.find_initial_scenario(options)?;
         }
         let few = if options.triggered_variants.is_empty() {
             INITIAL_RUNS_MAX * self.run_limit_factor

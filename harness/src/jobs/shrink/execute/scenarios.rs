@@ -1,5 +1,6 @@
-//! Tries the smallest run as a scenario, and saves the one that reproduces the violation best.
+//! Tries the original and the smallest run as scenarios, and saves the one that reproduces the violation best.
 
+use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -30,6 +31,23 @@ const RATE_RUNS: u32 = 10;
 /// The search for a smaller plan leaves this share of the budget to scenarios.
 const BUDGET_DIVISOR: u32 = 4;
 
+/// A candidate that has reproduced the violation.
+pub(super) struct TriedScenario {
+    candidate: ScenarioCandidate,
+    trial: ReproductionRate,
+}
+
+impl TriedScenario {
+    /// Prefers the more reliable scenario, and then the shorter one.
+    fn rank(&self) -> (u32, Reverse<usize>) {
+        (self.trial.hits.min(TRIAL_HITS_ENOUGH), Reverse(n_steps(&self.candidate.plan)))
+    }
+
+    fn is_good_enough(&self) -> bool {
+        self.rank() >= (TRIAL_HITS_ENOUGH, Reverse(STEPS_ENOUGH))
+    }
+}
+
 impl ShrinkSession<'_> {
     /// Returns the time that is set aside for the scenarios of `plan`.
     pub(super) fn time_for_scenarios(&self, plan: &RunPlan) -> Duration {
@@ -49,12 +67,16 @@ impl ShrinkSession<'_> {
         }
         let fifth = self.budget.saturating_sub(self.started.elapsed()) / 5;
         let began = Instant::now();
-        let mut best = self.find_best_scenario(smallest, &example, began + 2 * fifth)?;
-        // The original run may show the same failure in a simpler way.
-        if best.is_none() {
-            best = self.find_original_scenario(options, began + 3 * fifth)?;
+        let mut of_smallest = None;
+        if !self.original_scenario.as_ref().is_some_and(TriedScenario::is_good_enough) {
+            of_smallest = self.find_best_scenario(smallest, &example, began + 2 * fifth)?;
         }
-        let Some((ScenarioCandidate { mut plan, run }, mut trial)) = best else { return Ok(()) };
+        if of_smallest.is_none() {
+            self.try_original_scenarios(options, began + 3 * fifth)?;
+        }
+        let tried = self.original_scenario.take().into_iter().chain(of_smallest);
+        let Some(best) = tried.max_by_key(TriedScenario::rank) else { return Ok(()) };
+        let TriedScenario { candidate: ScenarioCandidate { mut plan, run }, mut trial } = best;
         for index in (0..n_steps(&plan)).rev() {
             if n_steps(&plan) <= STEPS_ENOUGH {
                 break;
@@ -71,27 +93,26 @@ impl ShrinkSession<'_> {
         if rate.hits == 0 || rate.runs < 2 * TRIAL_RUNS {
             rate = rate.plus(trial);
         }
-        let lines = plan.scenario.map(|it| it.lines).unwrap_or_default();
-        self.store.save_scenario(FoundScenario { lines, rate, run })
+        self.store.save_scenario(found_scenario(&ScenarioCandidate { plan, run }, rate))
     }
 
-    /// Returns a scenario that reproduces the original run's failure, whose own plan rarely does.
+    /// Saves and returns a scenario that reproduces the original run's failure.
     pub(super) fn find_initial_scenario(&mut self, options: &Options) -> Result<Option<RunPlan>> {
         let deadline = Instant::now() + self.time_for_scenarios(&options.plan);
-        let best = self.find_original_scenario(options, deadline)?;
-        Ok(best.map(|(candidate, _)| candidate.plan))
+        self.try_original_scenarios(options, deadline)?;
+        let Some(TriedScenario { candidate, trial }) = &self.original_scenario else {
+            return Ok(None);
+        };
+        self.store.save_scenario(found_scenario(candidate, *trial))?;
+        Ok(Some(candidate.plan.clone()))
     }
 
     /// Tries the scenarios of the original run, at most once in a session.
-    fn find_original_scenario(
-        &mut self,
-        options: &Options,
-        deadline: Instant,
-    ) -> Result<Option<(ScenarioCandidate, ReproductionRate)>> {
-        match self.untried_original.take() {
-            Some(original) => self.find_best_scenario(&options.plan, &original, deadline),
-            None => Ok(None),
+    fn try_original_scenarios(&mut self, options: &Options, deadline: Instant) -> Result<()> {
+        if let Some(original) = self.untried_original.take() {
+            self.original_scenario = self.find_best_scenario(&options.plan, &original, deadline)?;
         }
+        Ok(())
     }
 
     /// Tries the scenarios of `example`, which is a failed run of `plan`.
@@ -100,14 +121,14 @@ impl ShrinkSession<'_> {
         plan: &RunPlan,
         example: &RunDirectory,
         deadline: Instant,
-    ) -> Result<Option<(ScenarioCandidate, ReproductionRate)>> {
-        let mut best: Option<(ScenarioCandidate, ReproductionRate)> = None;
+    ) -> Result<Option<TriedScenario>> {
+        let mut best: Option<TriedScenario> = None;
         for candidate in candidates(plan, example) {
-            let rate = self.try_scenario(&candidate.plan, deadline)?;
-            if rate.hits > best.as_ref().map_or(0, |(_, best)| best.hits) {
-                best = Some((candidate, rate));
+            let trial = self.try_scenario(&candidate.plan, deadline)?;
+            if trial.hits > best.as_ref().map_or(0, |it| it.trial.hits) {
+                best = Some(TriedScenario { candidate, trial });
             }
-            if rate.hits >= TRIAL_HITS_ENOUGH {
+            if trial.hits >= TRIAL_HITS_ENOUGH {
                 break;
             }
         }
@@ -167,6 +188,11 @@ impl ReproductionRate {
     fn plus(self, other: ReproductionRate) -> ReproductionRate {
         ReproductionRate { hits: self.hits + other.hits, runs: self.runs + other.runs }
     }
+}
+
+fn found_scenario(candidate: &ScenarioCandidate, rate: ReproductionRate) -> FoundScenario {
+    let lines = candidate.plan.scenario.as_ref().map(|it| it.lines.clone()).unwrap_or_default();
+    FoundScenario { lines, rate, run: candidate.run.clone() }
 }
 
 fn n_steps(plan: &RunPlan) -> usize {
