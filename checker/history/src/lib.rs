@@ -46,6 +46,7 @@ pub mod feeds;
 pub mod final_reads;
 pub mod interval;
 pub mod line;
+pub mod list_items;
 mod marks;
 pub mod micro_operations;
 pub mod models;

@@ -1,8 +1,7 @@
 //! Parses the value of a transaction, which is a list of micro-operations `[f, key, value]` as in
-//! Jepsen and Elle. All functions work on JSON text and borrow from it.
+//! Jepsen and Elle. All functions work on valid JSON text and borrow from it.
 
-use serde_json::value::RawValue;
-
+use super::list_items::ListItems;
 use super::value_text::unquote_name;
 
 /// The function of an SQL transaction, whose value lists statements instead (docs/sql.md).
@@ -66,7 +65,10 @@ pub fn keys_read_or_written(txn_json: &str, want_reads: bool) -> Vec<String> {
 /// Parses a transaction into `[f key value]` triples of JSON text. Returns `None` for a value of
 /// another shape, or if a function is unknown.
 pub fn parse_known_micro_ops(json: &str) -> Option<Vec<[&str; 3]>> {
-    let parts = parse_micro_ops(json).filter(|_| json.starts_with("[["))?;
+    if !json.starts_with("[[") {
+        return None;
+    }
+    let parts = parse_micro_ops(json)?;
     (!parts.is_empty() && parts.iter().all(|[f, ..]| MicroOpKind::from_json(f).is_some()))
         .then_some(parts)
 }
@@ -74,15 +76,12 @@ pub fn parse_known_micro_ops(json: &str) -> Option<Vec<[&str; 3]>> {
 /// Parses a transaction into `[f key value]` triples, accepting unknown functions. A missing key or
 /// value becomes null, and items after the value are dropped.
 pub fn parse_micro_ops(json: &str) -> Option<Vec<[&str; 3]>> {
-    let items: Vec<Vec<&RawValue>> = serde_json::from_str(json).ok()?;
-    items.into_iter().map(parse_micro_op).collect()
+    ListItems::new(json)?.map(parse_micro_op).collect()
 }
 
-fn parse_micro_op(items: Vec<&RawValue>) -> Option<[&str; 3]> {
-    let mut step = ["null"; 3];
-    for (text, item) in step.iter_mut().zip(items) {
-        *text = item.get();
-    }
+fn parse_micro_op(json: &str) -> Option<[&str; 3]> {
+    let mut items = ListItems::new(json)?;
+    let step = std::array::from_fn(|_| items.next().unwrap_or("null"));
     unquote_name(step[0]).is_some().then_some(step)
 }
 

@@ -16,6 +16,7 @@ use hashbrown::HashTable;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use serde_json::value::RawValue;
 
+use super::list_items::ListItems;
 use super::plain_json::{PLAIN_DEPTH_MAX, canonicalize_plain, is_canonical_and_no_pair};
 
 /// The ID of a value. Within one history, IDs are equal exactly if their values are.
@@ -288,14 +289,9 @@ impl ValueTable {
 
 /// Splits a two-element JSON array into the text of its items.
 fn split_pair(json: &str) -> Option<(&str, &str)> {
-    let inside = json.strip_prefix('[')?.strip_suffix(']')?;
-    // Two plain numbers, the common case, need no parser.
-    if inside.bytes().all(|byte| byte.is_ascii_digit() || matches!(byte, b'-' | b',' | b' ')) {
-        let (first, second) = inside.split_once(',')?;
-        return (!second.contains(',')).then_some((first.trim(), second.trim()));
-    }
-    let items: [&RawValue; 2] = serde_json::from_str(json).ok()?;
-    Some((items[0].get(), items[1].get()))
+    let mut items = ListItems::new(json)?;
+    let pair = (items.next()?, items.next()?);
+    items.next().is_none().then_some(pair)
 }
 
 fn parse_inline_integer(json: &str) -> Option<ValueId> {

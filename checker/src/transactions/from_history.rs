@@ -1,13 +1,13 @@
 //! Extracts transactions from a history that [`formats`](crate::formats) has parsed.
 
 use rustc_hash::{FxHashMap, FxHashSet};
-use serde_json::value::RawValue;
 
 use super::ambiguous;
 use super::data::{
     Outcome, TxnCompletion, TxnHistory, TxnHistoryBuilder, TxnHistoryError, TxnReadResult,
 };
 use crate::history::History;
+use crate::history::list_items::ListItems;
 use crate::history::micro_operations::{MicroOpKind, parse_micro_ops, write_value_differs};
 use crate::history::operation::Operation;
 use crate::history::values::ValueId;
@@ -64,9 +64,7 @@ pub fn parse_transactions(
                 _ if !is_ok => {}
                 _ if text == "null" => builder.read(key, TxnReadResult::Nothing),
                 _ if text.starts_with('[') && !written.contains(name) => {
-                    let items: Vec<&RawValue> = serde_json::from_str(text).ok()?;
-                    let items: Vec<_> =
-                        items.iter().map(|item| builder.value(item.get())).collect();
+                    let items = Vec::from_iter(ListItems::new(text)?.map(|it| builder.value(it)));
                     builder.read(key, TxnReadResult::List(&items));
                 }
                 _ => {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde_json::value::RawValue;
 
 use crate::History;
+use crate::list_items::ListItems;
 use crate::values::ValueId;
 
 /// A JSON value in canonical form, so that equality does not depend on its spelling in the file.
@@ -79,13 +80,8 @@ impl ModelValue {
     #[inline]
     pub fn items(&self) -> Option<Vec<ModelValue>> {
         let ModelValue::Json(json) = self else { return None };
-        // The items of a canonical list are canonical. Most long lists have only integers.
-        let inside = json.strip_prefix('[')?.strip_suffix(']')?;
-        if !inside.is_empty() && inside.bytes().all(|byte| byte.is_ascii_digit() || byte == b',') {
-            return Some(inside.split(',').map(ModelValue::from_canonical_json).collect());
-        }
-        let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
-        Some(items.into_iter().map(|item| ModelValue::from_canonical_json(item.get())).collect())
+        // The items of a canonical list are canonical.
+        Some(ListItems::new(json)?.map(ModelValue::from_canonical_json).collect())
     }
 
     /// Returns the items of a list, or of a set as the EDN importer encodes it (`{"set":[1,2]}`).

@@ -218,13 +218,14 @@ pub fn describe_encoding_mismatch(written: &str, line: u64, item: &str) -> Strin
 
 /// Calls `visit` with the JSON text of each scalar within `text`, except field names.
 fn for_each_scalar(text: &str, visit: &mut dyn FnMut(&str)) {
+    let is_separator = |byte| matches!(byte, b'[' | b']' | b'{' | b'}' | b',' | b':' | b' ');
     let mut rest = text;
-    while let Some(start) = rest.find(|c: char| !"[]{},: ".contains(c)) {
+    while let Some(start) = rest.bytes().position(|it| !is_separator(it)) {
         let item = &rest[start..];
         let end = if item.starts_with('"') {
             json_string_len(item.as_bytes()).unwrap_or(item.len())
         } else {
-            item.find(|c: char| "[]{},: ".contains(c)).unwrap_or(item.len())
+            item.bytes().position(is_separator).unwrap_or(item.len())
         };
         rest = &item[end..];
         if !rest.starts_with(':') {

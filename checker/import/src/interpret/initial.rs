@@ -198,6 +198,9 @@ pub(super) fn null_read_semantics(format: HistoryFormat) -> NullReadSemantics {
 
 /// Treats `""` as null on keys that are appended to, since stores report an empty key either way.
 fn normalize_empty_appends(history: &mut History) {
+    if history.functions.find("append").is_none() {
+        return;
+    }
     let appended = AppendedKeys::from_history(history).keys;
     let Ok(empty) = history.values.intern("\"\"") else { return };
     if appended.is_empty() {

@@ -331,10 +331,15 @@ fn read_input(
         && outputs.report.is_none()
         && outputs.proof.is_none()
         && !history_args.is_verbatim;
-    let contents =
-        history_file::read_history_or_transactions(&input.history_path(), history_args, |file| {
-            is_outlined && uses_isolation_checker(file, check_args.checked_model())
-        })?;
+    let path = input.history_path();
+    let contents = if is_outlined {
+        history_file::read_history_or_transactions(&path, history_args, |file| {
+            uses_isolation_checker(file, check_args.checked_model())
+        })?
+    } else {
+        let interpretations = history_file::read_history_interpretations(&path, history_args)?;
+        HistoryFileContents::History(Box::new(interpretations))
+    };
     if let (HistoryFileContents::History(read), Some(_)) = (&contents, &outputs.proof) {
         history_file::ensure_history_is_exportable(&read.main.history, "a proof")?;
     }
