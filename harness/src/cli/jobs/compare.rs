@@ -247,6 +247,7 @@ pub(in crate::cli) fn run_compare(args: &CompareArgs) -> Result<u8> {
 pub(in crate::cli) fn options_from_args(args: &CompareArgs, seed: u64) -> Result<CompareOptions> {
     let mut configurations = variants_from_args(args)?;
     for ComparedConfiguration { name, run } in &mut configurations {
+        run.refuse_scenario()?;
         let test = &mut run.test;
         let shared = [
             (test.time.is_some(), "--time"),
