@@ -73,7 +73,7 @@ impl fmt::Display for RoundRecord {
         let role = if self.leads { "led, and" } else { "(not asked whether it led)" };
         write!(text, "{node} {role} was cut off ")?;
         match cut {
-            RoundCut::First => text.write_str("before its first packet")?,
+            RoundCut::First => text.write_str("before its first packet as leader")?,
             RoundCut::Long => text.write_str("after it had time to serve")?,
             RoundCut::Counted | RoundCut::Acknowledged | RoundCut::Transfer => {
                 write!(text, "after {}", count(self.packets, "packet"))?;

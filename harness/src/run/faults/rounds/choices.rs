@@ -192,7 +192,7 @@ mod tests {
         for bout_seed in 0..100 {
             let style = BoutStyle::draw(bout_seed);
             lengths.insert(style.opening.len());
-            assert!(style.script(0).is_none() && style.script(5).is_none());
+            assert!(style.script(0).is_none() && style.script(7).is_none());
             for (number, script) in (1..).zip(style.opening) {
                 let choices = RoundChoices { bout_seed, number, script: style.script(number) };
                 assert!(!choices.majority(3, &last).contains(&0));
@@ -200,7 +200,7 @@ mod tests {
                 assert!(script.branch.contains(&choices.branch("branch", style)));
             }
         }
-        assert_eq!(lengths, [0, 3, 4].into());
+        assert_eq!(lengths, [0, 3, 6].into());
     }
 
     #[test]

@@ -5,7 +5,9 @@
 
 use std::ops::RangeInclusive;
 
-use squall_checker::history::rounds::RoundCut::{self, Acknowledged, Counted, First, Transfer};
+use squall_checker::history::rounds::RoundCut::{
+    self, Acknowledged, Counted, First, Long, Transfer,
+};
 
 /// What an opening prescribes for one round. Unless it repeats a majority, the round deposes the
 /// last leader.
@@ -45,6 +47,9 @@ const OVERWRITTEN_MAJORITY: &[ScriptedRound] = &[
     leader(First, 0..=0),
     leader(Transfer, 0..=0),
     leader(Acknowledged, 0..=1),
+    // The first leader catches up and leads again, since followers may refuse reads.
+    leader(Acknowledged, 0..=0),
+    leader(Long, 0..=1),
 ];
 
 /// A candidate gets its vote only after a rival has committed.

@@ -67,6 +67,7 @@ impl Bout<'_> {
         let mut record =
             RoundRecord { fault: self.id, number: choices.number, ..Default::default() };
         record.began_ns = self.engine.history.clock().now_ns();
+        let n_acknowledged = self.engine.activity.n_acknowledged_writes();
         self.finish_branch_within(&majority).await;
         let pivot = majority.iter().copied().find(|node| self.last.majority.contains(node));
         if let Some(pivot) = pivot
@@ -76,7 +77,6 @@ impl Bout<'_> {
             sleep((self.election / 2).mul_f64(choices.rng("pause").random())).await;
             record.restarted = self.restart(pivot).await?;
         }
-        let n_acknowledged = self.engine.activity.n_acknowledged_writes();
         let is_blind = !self.sees_leaders || choices.is_blind();
         let odds = if is_repeated { HeldDataOdds::default() } else { self.held_data_odds() };
         let crossing_before = self.connect(&majority, odds, !is_blind);
