@@ -56,6 +56,15 @@ fn refuses_a_program_that_cannot_be_tested() {
 }
 
 #[test]
+fn a_comparison_refuses_a_scenario_instead_of_leaving_it_out() {
+    let squall = Squall::new();
+    fs::write(squall.dir().join("steps.txt"), "write x 1\n").unwrap();
+    let refused = squall.run(&["compare", "raft --scenario steps.txt"]);
+    assert_eq!(exit_code(&refused), 254, "{}", refused.text());
+    assert!(refused.stderr.contains("takes no `--scenario`"), "{}", refused.stderr);
+}
+
+#[test]
 fn refuses_impossible_quorums() {
     assert_usage_error(&["run", "--r", "4"], &["--r 4", "N=3"]);
     assert_usage_error(&["run", "--w", "0"], &["--w 0"]);
