@@ -70,8 +70,8 @@ impl fmt::Display for RoundRecord {
         let (Some(node), Some(cut)) = (&self.node, self.cut) else {
             return text.write_str("no node was cut off");
         };
-        let role = if self.leads { "led, and" } else { "(not asked whether it led)" };
-        write!(text, "{node} {role} was cut off ")?;
+        let role = if self.leads { " led, and" } else { "" };
+        write!(text, "{node}{role} was cut off ")?;
         match cut {
             RoundCut::First => text.write_str("before its first packet as leader")?,
             RoundCut::Long => text.write_str("after it had time to serve")?,
@@ -80,7 +80,11 @@ impl fmt::Display for RoundRecord {
             }
         }
         if self.branch > 0 {
-            write!(text, "; clients then sent it at most {}", count(self.branch.into(), "write"))?;
+            write!(
+                text,
+                "; clients then tried up to {} there",
+                count(self.branch.into(), "write")
+            )?;
         }
         if self.acknowledged > 0 {
             let writes = count(self.acknowledged, "write");

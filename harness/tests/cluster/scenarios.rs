@@ -54,6 +54,15 @@ fn a_mistake_is_refused_with_its_line_before_anything_starts() {
 }
 
 #[test]
+fn no_option_is_proposed_for_a_request_that_the_store_lacks() {
+    let squall = with_primary_store(Squall::new());
+    for step in ["append x 1", "cas x 1 2", "delete x"] {
+        let output = run(&squall, "store.toml", step, 254);
+        assert!(output.contains("line 1: ") && !output.contains("add `--"), "{output}");
+    }
+}
+
+#[test]
 #[ignore = "slow: runs real clusters"]
 fn five_steps_tell_a_broken_store_from_its_fix_in_both_modes_and_in_every_job() {
     let Some(squall) = sandbox_or_skip().map(with_primary_store) else { return };

@@ -244,7 +244,7 @@ impl ShrinkSession<'_> {
         {
             return Ok(calm);
         }
-        // A scenario takes a fraction of a run's time. Under a limit on runs, that is no advantage.
+        // Scenarios are much faster than whole runs, so try them first, unless runs are counted.
         if options.runs.is_none() {
             self.find_initial_scenario(options)?;
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::Value;
 use squall_checker::history::steps::{ExpectedResult, RequestOutcome};
 use squall_workloads::{
-    ClientFunction, ClientMicroOp, ClientOperation, ClientTransaction, OperationArgument,
+    ClientFunction, ClientMicroOp, ClientOperation, ClientTransaction, OperationArgument, Options,
     StoreRequest, TransactionPurpose,
 };
 
@@ -285,10 +285,19 @@ impl StepParser<'_> {
     fn find_workload(&self, wanted: &[&str], verb: &str) -> Result<usize, String> {
         let parts = self.plan.workload.component_workloads();
         let found = wanted.iter().find_map(|name| parts.iter().position(|it| it.name() == *name));
-        found.ok_or_else(|| {
-            let name = wanted[0];
-            format!("this `{verb}` needs the workload `{name}`; add `--workload {name}`")
-        })
+        if let Some(index) = found {
+            return Ok(index);
+        }
+        let name = wanted[0];
+        self.check_store_has(verb, name, Options::default())?;
+        Err(format!("this `{verb}` needs the workload `{name}`; add `--workload {name}`"))
+    }
+
+    /// Checks that the store could run `workload`, so that no message proposes an option in vain.
+    fn check_store_has(&self, verb: &str, workload: &str, options: Options) -> Result<(), String> {
+        let Some(workload) = RunWorkload::from_name(workload, options) else { return Ok(()) };
+        let support = workload.check_supported_by(&self.plan.system);
+        support.map_err(|why| format!("this `{verb}` cannot be sent: {why}"))
     }
 
     fn assign_to_workload(
@@ -339,6 +348,13 @@ impl StepParser<'_> {
             "delete" if !registers.any(|it| it.deletes_percent > 0) => "--deletes",
             _ => "",
         };
+        if option == "--cas" {
+            let options = Options { cas_percent: 20, ..Options::default() };
+            self.check_store_has("cas", "register", options)?;
+        }
+        if option == "--deletes" && !self.plan.system.spec().supports_deletes {
+            return Err(format!("{} has no `delete`", self.plan.system.name_without_deletes()));
+        }
         if !option.is_empty() {
             return Err(format!(
                 "this run has no `{}`; if the store's client has it, add `{option} 20`",

@@ -253,6 +253,17 @@ impl ScenarioRun<'_> {
     }
 }
 
+/// Records the step during which the run has stopped, if there is one.
+impl Drop for ScenarioRun<'_> {
+    fn drop(&mut self) {
+        let mut record = std::mem::take(&mut self.report.record);
+        if !record.step.is_empty() {
+            record.error = Some("the run stopped first".to_owned());
+            self.run.pool.history.record(HarnessEvent::Step(record));
+        }
+    }
+}
+
 fn within(limit: Duration) -> String {
     format!("within {:.1} s", limit.as_secs_f64())
 }

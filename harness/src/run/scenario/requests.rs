@@ -54,7 +54,10 @@ impl ScenarioRun<'_> {
         others.retain(|it| !cluster.system().client_setup().serves_clients(cluster.member(it)));
         let nodes = self.resolve(choice, &others, limit).await?;
         match nodes.iter().find(|node| others.contains(node)) {
-            Some(node) => Err(format!("{node} serves no clients").into()),
+            Some(node) => {
+                Err(format!("{node} serves no clients; choose another node, as with `at any`")
+                    .into())
+            }
             None => Ok(nodes),
         }
     }

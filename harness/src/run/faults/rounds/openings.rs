@@ -9,8 +9,7 @@ use squall_checker::history::rounds::RoundCut::{
     self, Acknowledged, Counted, First, Long, Transfer,
 };
 
-/// What an opening prescribes for one round. Unless it repeats a majority, the round deposes the
-/// last leader.
+/// One round of an opening. It deposes the last leader, unless it repeats the first majority.
 #[derive(Debug)]
 pub(super) struct ScriptedRound {
     pub(super) restarts_pivot: bool,
