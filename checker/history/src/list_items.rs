@@ -8,7 +8,7 @@ use super::scanner::json_string_len;
 /// The items of a list, without surrounding white space.
 #[derive(Debug, Clone)]
 pub struct ListItems<'a> {
-    /// The text after the last item and its comma, up to the closing bracket.
+    /// The text after the last item and its comma. The list ends with it, or at an unmatched bracket.
     rest: &'a str,
 }
 
@@ -19,6 +19,23 @@ impl<'a> ListItems<'a> {
         let inside = json.trim_ascii().strip_prefix('[')?.strip_suffix(']')?;
         Some(ListItems { rest: inside.trim_ascii() })
     }
+
+    pub(crate) fn is_at_end(&self) -> bool {
+        matches!(self.rest.as_bytes().first(), None | Some(b']' | b'}'))
+    }
+
+    /// Returns the first items of the next item, with `null` for those that it lacks, or `None` unless
+    /// it is a list. Unlike two nested iterators, this reads the text only once.
+    #[inline]
+    pub(crate) fn next_list<const N: usize>(&mut self) -> Option<[&'a str; N]> {
+        let inside = self.rest.trim_ascii_start().strip_prefix('[')?;
+        let mut items = ListItems { rest: inside.trim_ascii_start() };
+        let first = std::array::from_fn(|_| items.next().unwrap_or("null"));
+        while items.next().is_some() {}
+        let rest = items.rest.strip_prefix(']')?.trim_ascii_start();
+        self.rest = rest.strip_prefix(',').unwrap_or(rest);
+        Some(first)
+    }
 }
 
 impl<'a> Iterator for ListItems<'a> {
@@ -26,7 +43,7 @@ impl<'a> Iterator for ListItems<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<&'a str> {
-        if self.rest.is_empty() {
+        if self.is_at_end() {
             return None;
         }
         let (item, rest) = self.rest.split_at(first_item_len(self.rest.as_bytes()));
@@ -35,14 +52,15 @@ impl<'a> Iterator for ListItems<'a> {
     }
 }
 
-/// Returns the position of the first comma outside strings and brackets, or the length of `bytes`.
+/// Returns the position of the first comma or closing bracket outside strings and brackets, or the
+/// length of `bytes`.
 #[inline]
 fn first_item_len(bytes: &[u8]) -> usize {
-    let mut depth = 0_isize;
+    let mut depth = 0_usize;
     let mut position = 0;
     while let Some(&byte) = bytes.get(position) {
         match byte {
-            b',' if depth == 0 => return position,
+            b',' | b']' | b'}' if depth == 0 => return position,
             b'[' | b'{' => depth += 1,
             b']' | b'}' => depth -= 1,
             b'"' => match json_string_len(&bytes[position..]) {
@@ -90,6 +108,11 @@ mod tests {
             let items = Vec::from_iter(ListItems::new(&json).unwrap());
             if let Ok(expected) = serde_json::from_str::<Vec<&RawValue>>(&json) {
                 assert_eq!(items, Vec::from_iter(expected.iter().map(|it| it.get())), "{json}");
+                let pair = format!("[{json} , {json}]");
+                let mut lists = ListItems::new(&pair).unwrap();
+                let start = [0, 1].map(|index| items.get(index).copied().unwrap_or("null"));
+                assert_eq!([lists.next_list(), lists.next_list()], [Some(start); 2], "{json}");
+                assert!(lists.is_at_end(), "{json}");
                 n_with_several_items += usize::from(items.len() > 1);
             }
         }

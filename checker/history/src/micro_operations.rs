@@ -76,13 +76,14 @@ pub fn parse_known_micro_ops(json: &str) -> Option<Vec<[&str; 3]>> {
 /// Parses a transaction into `[f key value]` triples, accepting unknown functions. A missing key or
 /// value becomes null, and items after the value are dropped.
 pub fn parse_micro_ops(json: &str) -> Option<Vec<[&str; 3]>> {
-    ListItems::new(json)?.map(parse_micro_op).collect()
-}
-
-fn parse_micro_op(json: &str) -> Option<[&str; 3]> {
     let mut items = ListItems::new(json)?;
-    let step = std::array::from_fn(|_| items.next().unwrap_or("null"));
-    unquote_name(step[0]).is_some().then_some(step)
+    let mut steps = Vec::new();
+    while !items.is_at_end() {
+        let step: [&str; 3] = items.next_list()?;
+        unquote_name(step[0])?;
+        steps.push(step);
+    }
+    Some(steps)
 }
 
 /// Returns whether a write or append micro-operation has a different value in its completion than

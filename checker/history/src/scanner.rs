@@ -223,7 +223,13 @@ impl<'a> ByteCursor<'a> {
 /// `None` if the string is unterminated. Escape sequences are skipped without being validated.
 #[inline]
 pub fn json_string_len(bytes: &[u8]) -> Option<usize> {
-    let mut position = 1;
+    // Names are short, and a vector search takes longer to start.
+    let is_special = |byte: &u8| matches!(byte, b'"' | b'\\');
+    let n_plain = bytes.iter().skip(1).take(8).take_while(|it| !is_special(it)).count();
+    let mut position = 1 + n_plain;
+    if bytes.get(position) == Some(&b'"') {
+        return Some(position + 1);
+    }
     loop {
         position += memchr::memchr2(b'"', b'\\', bytes.get(position..)?)? + 1;
         if bytes[position - 1] == b'"' {

@@ -166,17 +166,16 @@ impl ValueTable {
         if let Some(integer) = value.integer() {
             return integer.to_string().into();
         }
-        if let Some((first, second)) = value.small_pair() {
-            return format!("[{},{}]", self.text(first), self.text(second)).into();
-        }
-        match value.table_index().and_then(|index| self.entry(index)) {
-            Some(InternedValue::Text(text)) => Cow::Borrowed(text),
-            // The recursion is bounded by `DEPTH_MAX`.
-            Some(InternedValue::Pair(first, second)) => {
-                format!("[{},{}]", self.text(first), self.text(second)).into()
-            }
-            None => Cow::Borrowed("null"),
-        }
+        let (first, second) = match value.table_index().and_then(|index| self.entry(index)) {
+            Some(InternedValue::Text(text)) => return Cow::Borrowed(text),
+            Some(InternedValue::Pair(first, second)) => (first, second),
+            None => match value.small_pair() {
+                Some(pair) => pair,
+                None => return Cow::Borrowed("null"),
+            },
+        };
+        // The recursion is bounded by `DEPTH_MAX`.
+        ["[", &self.text(first), ",", &self.text(second), "]"].concat().into()
     }
 
     /// Splits a two-element list, such as the expected and new values of a `cas`; `None` for other

@@ -110,7 +110,8 @@ pub(super) fn check_isolation(
         }
         _ => {}
     }
-    let options = Options::default().with_stop(config.options.stop);
+    let options =
+        Options::default().with_stop(config.options.stop).with_depth(assumptions.depth, level);
     let mut levels = IsolationReport::check(&transactions, &options).ok()?;
     levels.promised = level;
     levels.set_time_source(history, !assumptions.lacks_real_time);

@@ -81,7 +81,7 @@ use crate::model::ModelChoice;
 use crate::trace::NodeTraces;
 use crate::trace::raft::RaftRules;
 use crate::transactions::{Isolation, IsolationLevel, OrderConstraint};
-use crate::verdict::Verdict;
+use crate::verdict::{CheckDepth, Verdict};
 
 /// Whether the nodes' protocol traces can be checked too, or only the history.
 #[derive(Debug, Clone, Copy)]
@@ -128,6 +128,7 @@ pub(crate) struct CheckAssumptions {
     pub(crate) lacks_real_time: bool,
     /// The keys that the store dropped by design. A single workload's history has no such events.
     pub(crate) dropped_keys: Option<DroppedKeys>,
+    pub(crate) depth: CheckDepth,
 }
 
 pub(crate) fn check_with_assumptions(

@@ -6,7 +6,7 @@ use crate::formats::interpret::{Interpretation, ReadingQuestion, Relevance};
 use crate::formats::{EventOrder, ValueEquality};
 use crate::note::Note;
 use crate::transactions::{IsolationLevel, IsolationReport};
-use crate::verdict::Verdict;
+use crate::verdict::{CheckDepth, Verdict};
 
 /// What tells one reading from the others.
 #[derive(Clone, Copy)]
@@ -51,19 +51,19 @@ pub(super) fn is_relevant(relevance: Relevance, verdict: Verdict) -> bool {
 pub(super) fn check_readings(
     readings: &[ReadingLabel<'_>],
     second_only_breaks_ties: bool,
-    mut check: impl FnMut(usize) -> CheckResult,
+    mut check: impl FnMut(usize, CheckDepth) -> CheckResult,
 ) -> (usize, CheckResult) {
     let (mut chosen, mut result) = if second_only_breaks_ties {
         check_both_orders(readings, &mut check)
     } else {
-        (0, check(0))
+        (0, check(0, CheckDepth::Full))
     };
     let n_checked = 1 + usize::from(second_only_breaks_ties);
     for (index, reading) in readings.iter().enumerate().skip(n_checked) {
         let is_undecided = matches!(result.verdict, Verdict::Unknown | Verdict::Vacuous);
         match reading.question {
             Some(question) if is_undecided && question.relevance != Relevance::IfInvalid => {
-                let other = check(index).verdict;
+                let other = check(index, CheckDepth::Full).verdict;
                 if other != result.verdict || question.relevance == Relevance::IfUndecided {
                     let ReadingQuestion { reason, answer, .. } = question;
                     result.notes.push(Note::OtherReading(format!(
@@ -82,7 +82,7 @@ pub(super) fn check_readings(
             Some(question) if !is_relevant(question.relevance, result.verdict) => continue,
             _ => {}
         }
-        let other = check(index);
+        let other = check(index, CheckDepth::Full);
         if other.verdict != result.verdict {
             return (chosen, disagreement(result, readings[0], &other, *reading));
         }
@@ -101,16 +101,20 @@ pub(super) fn check_readings(
 /// Line order is stricter than timestamp order, so one check often decides both.
 fn check_both_orders(
     readings: &[ReadingLabel<'_>],
-    check: &mut impl FnMut(usize) -> CheckResult,
+    check: &mut impl FnMut(usize, CheckDepth) -> CheckResult,
 ) -> (usize, CheckResult) {
-    let by_lines = check(1);
+    let screened = check(1, CheckDepth::Screening);
     let holds =
         |levels: &IsolationReport| levels.holds(IsolationLevel::STRICT_SERIALIZABLE) == Some(true);
-    if by_lines.verdict == Verdict::Valid && by_lines.levels.as_ref().is_none_or(holds) {
-        return (1, by_lines);
+    if screened.verdict == Verdict::Valid && screened.levels.as_ref().is_none_or(holds) {
+        return (1, screened);
     }
-    let by_time = check(0);
-    if by_time.verdict == Verdict::Invalid || by_time.verdict == by_lines.verdict {
+    let by_time = check(0, CheckDepth::Full);
+    if by_time.verdict == Verdict::Invalid || by_time.verdict == screened.verdict {
+        return (0, by_time);
+    }
+    let by_lines = check(1, CheckDepth::Full);
+    if by_time.verdict == by_lines.verdict {
         return (0, by_time);
     }
     (0, disagreement(by_time, readings[0], &by_lines, readings[1]))

@@ -39,7 +39,7 @@ pub fn check_with_external_model(
     let readings = Vec::from_iter(interpretations.readings());
     let labels = Vec::from_iter(readings.iter().map(|it| ReadingLabel::new(it)));
     let mut checker = ProgramTieChecker { traces, model, options };
-    let (_, result) = check_readings(&labels, false, |index| {
+    let (_, result) = check_readings(&labels, false, |index, _| {
         let history = &readings[index].history;
         let config = &CheckOptions { model: None, options: *options };
         let checked = checker.check(history);

@@ -27,7 +27,7 @@ use crate::invariants::{
 };
 use crate::model::ModelChoice;
 use crate::note::Note;
-use crate::verdict::Verdict;
+use crate::verdict::{CheckDepth, Verdict};
 
 /// Checks one interpretation of a history file. Where the checker must guess the model, the initial
 /// state or what an `add` returns, it also tries the alternatives, so that a wrong guess is not
@@ -104,7 +104,9 @@ fn check_trying_alternative_guesses(
     let result = check_with_assumptions(history, traces, config, assumptions);
     let model = result.examination.model;
     let is_guessed = result.examination.chosen == ModelChoiceSource::Guessed;
-    if result.levels.is_some() {
+    let is_screened_out =
+        assumptions.depth == CheckDepth::Screening && result.verdict == Verdict::Invalid;
+    if result.levels.is_some() || is_screened_out {
         return result;
     }
     if is_guessed

@@ -45,7 +45,7 @@ use crate::linearizability::general::{JointOrder, search_joint_order};
 use crate::model::ModelChoice;
 use crate::note::Note;
 use crate::transactions::IsolationLevel;
-use crate::verdict::Verdict;
+use crate::verdict::{CheckDepth, Verdict};
 
 /// The verdict without a file's unknown fields is only quoted, so it is not worth a long search.
 const PREVIEW_CONFIGURATIONS_MAX: u64 = 200_000;
@@ -78,12 +78,13 @@ pub fn check_and_choose_interpretation<'a>(
         let budget = &mut config.options.budget;
         budget.configurations = budget.configurations.min(PREVIEW_CONFIGURATIONS_MAX);
     }
-    let checker = ReadingChecker { file, traces, config: &config, level };
+    let checker = ReadingChecker { file, traces, config: &config, level, depth: CheckDepth::Full };
     let readings = readings_for_model(file, config.model);
     let labels = Vec::from_iter(readings.iter().map(|it| ReadingLabel::new(it)));
     let mut rewritten = vec![None; readings.len()];
     let (index, mut result) =
-        check_readings(&labels, second_only_breaks_ties(&readings), |index| {
+        check_readings(&labels, second_only_breaks_ties(&readings), |index, depth| {
+            let checker = ReadingChecker { depth, ..checker };
             checker.check_reading(&readings[index].history, &mut rewritten[index])
         });
     let mut chosen =
@@ -141,6 +142,7 @@ struct ReadingChecker<'a> {
     traces: NodeTraceAvailability<'a>,
     config: &'a CheckOptions<'a>,
     level: Option<IsolationLevel>,
+    depth: CheckDepth,
 }
 
 impl ReadingChecker<'_> {
@@ -200,6 +202,7 @@ impl ReadingChecker<'_> {
     fn check_by_time(&self, history: &History, rewritten: &mut Option<History>) -> CheckResult {
         let assumptions = CheckAssumptions {
             dropped_keys: None,
+            depth: self.depth,
             level: self.level,
             initial_state_unknown: !self.file.initial_is_known,
             lacks_real_time: !history.has_real_time(),

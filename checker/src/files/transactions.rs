@@ -37,9 +37,9 @@ pub fn check_transaction_file(
     let labels = Vec::from_iter(flags.iter().map(|flags| ReadingLabel { flags, question: None }));
     let breaks_ties = interpretations.time_variants.len() == 2 && flags.len() == 2;
     let mut main = None;
-    let (_, result) = check_readings(&labels, breaks_ties, |index| {
+    let (_, result) = check_readings(&labels, breaks_ties, |index, depth| {
         let transactions = interpretations.transactions_for(index);
-        let options = Options::default().with_stop(config.options.stop);
+        let options = Options::default().with_stop(config.options.stop).with_depth(depth, level);
         let mut levels = IsolationReport::from_history(transactions, &options);
         levels.promised = level;
         let history = file.history_without_values(transactions);

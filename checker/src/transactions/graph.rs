@@ -112,12 +112,18 @@ impl DependencyGraph {
     /// the graph has a cycle.
     pub(super) fn topological_order_by(&self, priority: impl Fn(u32) -> u64) -> Option<Vec<u32>> {
         let mut in_degrees = self.in_degrees();
-        let mut ready: BinaryHeap<Reverse<(u64, u32)>> = (0..self.len() as u32)
+        // Many vertices are ready at once, and sorting them keeps the heap small.
+        let mut sources: Vec<Reverse<(u64, u32)>> = (0..self.len() as u32)
+            .rev()
             .filter(|&vertex| in_degrees[vertex as usize] == 0)
             .map(|vertex| Reverse((priority(vertex), vertex)))
             .collect();
+        sources.sort_unstable();
+        let mut ready = BinaryHeap::new();
         let mut order = Vec::with_capacity(self.len());
-        while let Some(Reverse((_, vertex))) = ready.pop() {
+        while let Some(Reverse((_, vertex))) =
+            sources.pop_if(|source| Some(&*source) > ready.peek()).or_else(|| ready.pop())
+        {
             order.push(vertex);
             for &to in self.targets_of(vertex) {
                 in_degrees[to as usize] -= 1;

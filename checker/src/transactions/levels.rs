@@ -28,6 +28,23 @@ impl LevelResults {
         })
     }
 
+    /// Checks strict serializability, and then `promised` unless that follows.
+    pub(super) fn screen(
+        facts: &TxnFacts<'_>,
+        promised: IsolationLevel,
+        budget_per_level: u64,
+    ) -> LevelResults {
+        let mut results = LevelResults::default();
+        for level in [IsolationLevel::STRICT_SERIALIZABLE, promised] {
+            let is_checkable = Isolation::DISTINCT.contains(&level.isolation);
+            if is_checkable && results.holds(level).is_none() {
+                let result = check_level(facts, level, &mut budget_per_level.clone());
+                results.checked.push((level, result));
+            }
+        }
+        results
+    }
+
     /// Decides all isolation levels with as few calls to `check` as it can, using the fact that a
     /// level implies all weaker ones. It binary-searches the levels up to `bisect_up_to`, and
     /// checks stronger ones one by one.
@@ -41,6 +58,9 @@ impl LevelResults {
         for order in OrderConstraint::ALL.into_iter().rev() {
             let level =
                 |index: usize| IsolationLevel { isolation: Isolation::DISTINCT[index], order };
+            if order == OrderConstraint::Session {
+                results.try_without_real_time(&mut check);
+            }
             // Levels below `low` hold; levels from `high` up are violated or unknown.
             let (mut low, mut high) = (0, Isolation::DISTINCT.len());
             let mut next = high - 1;
@@ -58,6 +78,19 @@ impl LevelResults {
             }
         }
         results
+    }
+
+    /// Repeats the weakest violated real-time level with session order, if it needs no search. A
+    /// violation there saves the searches of all stronger levels.
+    fn try_without_real_time(&mut self, check: impl FnOnce(IsolationLevel) -> LevelResult) {
+        let Some(&(violated, _)) = self.weakest_violated().first() else { return };
+        if violated.isolation >= Isolation::Prefix {
+            return;
+        }
+        let level = IsolationLevel { order: OrderConstraint::Session, ..violated };
+        if let result @ LevelResult::Violated(_) = check(level) {
+            self.checked.push((level, result));
+        }
     }
 
     /// Removes uncommitted transactions from the proofs. The proof that a level holds is an order

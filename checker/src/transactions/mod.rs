@@ -88,6 +88,7 @@ use self::sql::SqlResults;
 pub use self::sql::{SqlIsolationSurvey, SqlLevelProof, SqlLevelTally};
 use crate::history::models::level;
 use crate::sorting::LightSort as _;
+use crate::verdict::CheckDepth;
 
 /// Maximum number of keys to report as the cause of an undecided level.
 const REPORTED_KEYS_MAX: usize = 5;
@@ -104,11 +105,13 @@ pub struct Options<'a> {
     /// Cancellation callback, which is polled periodically. Once it returns `true`, the check stops
     /// and reports the remaining isolation levels as undecided.
     pub stop: Option<&'a (dyn Fn() -> bool + Sync)>,
+    /// If set, only this level and strict serializability need a result, and no counterexample.
+    screened_level: Option<IsolationLevel>,
 }
 
 impl Default for Options<'_> {
     fn default() -> Self {
-        Options { steps: 300_000_000, stop: None }
+        Options { steps: 300_000_000, stop: None, screened_level: None }
     }
 }
 
@@ -129,6 +132,19 @@ impl<'a> Options<'a> {
     /// Sets or clears the cancellation callback.
     pub fn with_stop(self, stop: Option<&'a (dyn Fn() -> bool + Sync)>) -> Options<'a> {
         Options { stop, ..self }
+    }
+
+    /// Limits a screening to the `promised` level.
+    pub(crate) fn with_depth(
+        self,
+        depth: CheckDepth,
+        promised: Option<IsolationLevel>,
+    ) -> Options<'a> {
+        let screened_level = match depth {
+            CheckDepth::Full => None,
+            CheckDepth::Screening => promised.or(Some(IsolationLevel::STRICT_SERIALIZABLE)),
+        };
+        Options { screened_level, ..self }
     }
 }
 
@@ -269,8 +285,13 @@ impl IsolationReport {
     /// Checks a history in which every written value is unique.
     fn check_with_unique_writes(facts: TxnFacts<'_>, options: &Options<'_>) -> IsolationReport {
         let history = facts.history;
-        let results = LevelResults::check_all_levels(&facts, options.steps);
-        let violations = results.weakest_violated().into_iter().filter_map(|(level, cause)| {
+        let results = match options.screened_level {
+            Some(level) => LevelResults::screen(&facts, level, options.steps),
+            None => LevelResults::check_all_levels(&facts, options.steps),
+        };
+        let is_explained = options.screened_level.is_none();
+        let violated = if is_explained { results.weakest_violated() } else { Vec::new() };
+        let violations = violated.into_iter().filter_map(|(level, cause)| {
             IsolationViolation::from_witness(
                 history,
                 level,

@@ -16,7 +16,7 @@ fn write(squall: &Squall, name: &str, text: &str) {
 
 /// Writes both versions of the store with `bug`, or with `one-way` for a correct store that cannot be
 /// rolled back.
-fn pair(bug: &str) -> Option<Squall> {
+pub(crate) fn pair(bug: &str) -> Option<Squall> {
     let squall = disks_or_skip()?;
     require_python();
     let store = include_str!("../data/upgrade_store.py");

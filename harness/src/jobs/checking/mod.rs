@@ -1,5 +1,7 @@
 //! Checks a history and builds its report. This is the harness's entry point to the checker.
 
+#[cfg(test)]
+mod cause_tests;
 pub(crate) mod history_file;
 pub(crate) mod model_program;
 

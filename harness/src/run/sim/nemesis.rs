@@ -402,9 +402,9 @@ pub(super) fn unsupported_reason(injection: &FaultInjection) -> Option<&'static 
         FaultMechanism::Gates => Some("the simulator does not count or hold packets"),
         FaultMechanism::Links => Some("simulated network links can be cut, but not degraded"),
         FaultMechanism::Limits => Some("the simulator does not support CPU or memory limits"),
-        FaultMechanism::Disks => {
-            Some("the simulator supports no disk faults other than the power loss of a whole node")
-        }
+        FaultMechanism::Disks => Some(
+            "the simulator has no disk faults, but each `kill` there also loses unsynced writes",
+        ),
         FaultMechanism::Certificates => Some("simulated nodes do not use TLS"),
         FaultMechanism::Balancer => {
             Some("simulated clients connect directly to the nodes, without a load balancer")

@@ -7,6 +7,7 @@ use std::process::Child;
 use serde_json::Value;
 
 use super::chromium::HeadlessChromium;
+use crate::common::servers::{ServerKind, TestServer};
 use crate::common::{Squall, check_installed, exit_code};
 
 struct Server {
@@ -42,14 +43,22 @@ max_outage_ms = 1
 
 fn make_results(squall: &Squall) {
     std::fs::write(squall.dir().join("gate.toml"), GATE).expect("the gate can be saved");
-    for (line, codes) in [
-        ("run quorum --r 1 --w 1 --time 10s --seed 1 --out site", &[1][..]),
-        ("run raft --time 3s --faults kill --seed 1 --out site", &[0]),
-        ("fuzz quorum --runs 2 --seed 1 --out site/night -- --r 1 --w 1 --time 3s", &[1]),
-        ("fuzz raft --runs 2 --seed 1 --shard 1/2 --out site/shard -- --time 3s", &[0, 2]),
-        ("compare quorum --r 1..2 --w 2 --runs 1 --time 3s --out site/comparison", &[0, 2]),
-        ("gate gate.toml --out site/gate", &[1, 2]),
-    ] {
+    run_all(
+        squall,
+        &[
+            ("run quorum --r 1 --w 1 --time 10s --seed 1 --out site", &[1][..]),
+            ("run raft --time 3s --faults kill --seed 1 --out site", &[0]),
+            ("fuzz quorum --runs 2 --seed 1 --out site/night -- --r 1 --w 1 --time 3s", &[1]),
+            ("fuzz raft --runs 2 --seed 1 --shard 1/2 --out site/shard -- --time 3s", &[0, 2]),
+            ("compare quorum --r 1..2 --w 2 --runs 1 --time 3s --out site/comparison", &[0, 2]),
+            ("gate gate.toml --out site/gate", &[1, 2]),
+        ],
+    );
+}
+
+/// Runs each command line, and expects one of its exit codes.
+fn run_all(squall: &Squall, commands: &[(&str, &[i32])]) {
+    for (line, codes) in commands {
         let output = squall.run(&Vec::from_iter(line.split(' ')));
         assert!(codes.contains(&exit_code(&output)), "{line}: {}", output.text());
     }
@@ -90,6 +99,47 @@ fn the_choices_of_the_list_combine_and_every_link_leads_somewhere() {
     browser.evaluate(&click("all"));
     browser.wait_for("location.search === '?q=' || null");
 
+    let parts =
+        ["/night/", "/shard/", "/comparison/", "/gate/", "nights.html", ".tar.gz", "log.txt"];
+    crawl(&mut browser, &server, &parts);
+}
+
+const UPGRADE_GATE: &str = r#"squall_gate = 1
+[[check]]
+name = "an upgrade loses nothing"
+run  = "squall.toml --upgrade-from old/store --upgrade-variant full-stop"
+runs = 1
+"#;
+
+#[test]
+#[ignore = "needs Chromium and PostgreSQL"]
+fn every_link_of_upgrades_isolation_levels_diagrams_and_minimized_plans_leads_somewhere() {
+    if !check_installed("chromium", "chromium") {
+        return;
+    }
+    let Some(squall) = crate::upgrades::pair("directory") else { return };
+    let Some(postgres) = TestServer::start(ServerKind::Postgres) else { return };
+    std::fs::write(squall.dir().join("gate.toml"), UPGRADE_GATE).expect("the gate can be saved");
+    let levels = format!(
+        "compare {} --live --time 2s --runs 1 --workload sql --out site/levels",
+        postgres.url()
+    );
+    run_all(
+        &squall,
+        &[
+            ("gate gate.toml --seed 1 --out site/upgrade", &[1]),
+            (&levels, &[0, 1, 2]),
+            ("fuzz quorum --sim --runs 30 --seed 1 --out site/night -- --r 1 --w 1", &[1]),
+            ("sim raft --bug R13 --runs 60 --seed 1 --out site", &[1]),
+        ],
+    );
+    let server = Server::start(&squall);
+    let mut browser = HeadlessChromium::start(squall.dir());
+    crawl(&mut browser, &server, &["/upgrade/", "/levels/", "/smaller/", "spacetime"]);
+}
+
+/// Follows every link of the site, and expects a URL with each of the `parts` among them.
+fn crawl(browser: &mut HeadlessChromium, server: &Server, parts: &[&str]) {
     let mut seen = BTreeSet::from([server.url.clone()]);
     let mut pending = vec![server.url.clone(), format!("{}latest", server.url)];
     while let Some(url) = pending.pop() {
@@ -114,9 +164,7 @@ fn the_choices_of_the_list_combine_and_every_link_leads_somewhere() {
             }
         }
     }
-    for part in
-        ["/night/", "/shard/", "/comparison/", "/gate/", "nights.html", ".tar.gz", "log.txt"]
-    {
+    for part in parts {
         assert!(seen.iter().any(|url| url.contains(part)), "{part}: {seen:?}");
     }
     assert_eq!(browser.console_messages, Vec::<String>::new(), "the console is empty");
