@@ -80,11 +80,7 @@ impl fmt::Display for RoundRecord {
             }
         }
         if self.branch > 0 {
-            write!(
-                text,
-                "; clients then tried up to {} there",
-                count(self.branch.into(), "write")
-            )?;
+            text.write_str("; clients then tried to write there")?;
         }
         if self.acknowledged > 0 {
             let writes = count(self.acknowledged, "write");

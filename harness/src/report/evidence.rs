@@ -11,13 +11,13 @@ use squall_checker::check::{NodeTraceAvailability, Rule};
 use squall_checker::history::History;
 
 use squall_checker::history::fault_remarks::FaultRemark;
-use squall_checker::history::mark::{EndReason, HarnessEvent, PowerLoss};
+use squall_checker::history::mark::{EndReason, HarnessEvent};
 use squall_checker::history::timeline::Timeline;
 
 use super::cause::ViolationDiagnosis;
 use super::client_limits::client_limit_hints;
 use super::content::setting::ConfigurationAdvice;
-use super::losses::{self};
+use super::losses::{self, TimedPowerLoss};
 use super::notes::steps::describe_steps;
 use super::outages::Outages;
 use super::quotes::NodeQuotation;
@@ -41,7 +41,7 @@ pub(super) struct ReportEvidence {
     /// Whether the check had the traces of the nodes.
     pub(super) has_traces: bool,
     pub(super) outages: Outages,
-    pub(super) losses: Vec<PowerLoss>,
+    pub(super) losses: Vec<TimedPowerLoss>,
     /// The line of a cluster file that would rule out power failures, if it does not mention them.
     pub(super) power_disclaimer: Option<String>,
     /// The store's response to each fault that it refused, by fault number.
@@ -65,6 +65,11 @@ pub(super) struct ReportEvidence {
 }
 
 impl ReportEvidence {
+    /// Returns whether a quotation already shows this line of a finding's evidence.
+    pub(super) fn quotes(&self, line: &str) -> bool {
+        self.quotations.iter().any(|it| it.contains(line))
+    }
+
     /// Collects outages, power losses and refused faults from `history`. If another tool recorded
     /// the history, outages are measured only when `sections.latencies` is set.
     pub(super) fn from_history(history: &History, sections: ReportSections) -> ReportEvidence {

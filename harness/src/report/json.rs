@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use squall_checker::check::evidence::RunEvidence;
 use squall_checker::check::{RuleFinding, ViolationClass};
-use squall_checker::history::mark::PowerLoss;
 use squall_checker::note::Note;
 use squall_checker::verdict::Verdict;
 
 use super::cause::{HistoryDamage, ViolationDiagnosis};
+use super::losses::TimedPowerLoss;
 use super::objects::CheckedObjects;
 use super::outages::Outages;
 use super::stats::RunStats;
@@ -62,8 +62,8 @@ struct VerdictJson<'a> {
     account: Option<&'a RunEvidence>,
     outages: Outages,
     /// The files that power failures damaged or removed.
-    #[serde(skip_serializing_if = "<[PowerLoss]>::is_empty")]
-    power_losses: &'a [PowerLoss],
+    #[serde(skip_serializing_if = "<[TimedPowerLoss]>::is_empty")]
+    power_losses: &'a [TimedPowerLoss],
     /// The store's response to each fault that it refused, by fault number.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     refused_faults: &'a BTreeMap<u64, String>,

@@ -41,6 +41,25 @@ pub(super) fn measure_lags(timeline: &Timeline, stale: &[MissedWrite<'_>]) -> No
     lags
 }
 
+/// Removes the final reads of nodes that the run restarted afterwards, if any read follows that. Where
+/// only leaders answer, a former leader's read would otherwise keep every write that the restart lost.
+fn drop_reads_before_last_restart(history: &History, reads: &mut Vec<&ObjectAccess<'_>>) {
+    let timeline = history.timeline();
+    let Some(restart_ns) = timeline.last_restart_ns() else { return };
+    let Some(last_ns) = reads.iter().map(|it| it.operation.invoked_ns).max() else { return };
+    for fault in timeline.injected() {
+        let Some(applied_ns) = fault.applied_ns else { continue };
+        if !(restart_ns..last_ns).contains(&applied_ns) {
+            continue;
+        }
+        let effect = fault.effect();
+        reads.retain(|read| {
+            let is_restarted = history.node(read.operation).is_some_and(|it| effect.stops(it));
+            !is_restarted || read.operation.returned_ns > applied_ns
+        });
+    }
+}
+
 /// What the final reads of one object can prove.
 pub(super) struct FinalState<'o, 'a> {
     history: &'a History,
@@ -97,6 +116,7 @@ impl<'o, 'a> FinalState<'o, 'a> {
         if basis == FinalReadBasis::Marks || !is_relied_on {
             last.extend(earlier);
         }
+        drop_reads_before_last_restart(history, &mut last);
         let is_asserted = match basis {
             FinalReadBasis::Marks => true,
             FinalReadBasis::Phase => is_relied_on || !history.is_recorded_by_squall(),

@@ -121,7 +121,7 @@ pub(super) fn describe_trend(failure: &FailureTrend) -> Vec<String> {
              runs that were not randomly generated"
         ),
         hits => format!(
-            "{campaigns} and in {} of {} (95 % confidence interval: {} to {} %)",
+            "{campaigns} and in {} of {} that had it or passed (95 % confidence interval: {} to {} %)",
             format_count(hits.into()),
             plural(runs.into(), "run"),
             format_percent(from),

@@ -383,7 +383,13 @@ impl<'a> RunFaults<'a> {
             site.nodes.contains(&*it.from) || !site.is_loss && site.nodes.contains(&*it.to)
         };
         let caused = during().find(|it| cause.is_some_and(|cause| has_deposed(cause, it)));
-        caused.or_else(|| during().find(is_of_site))
+        // Beside a likely cause, an earlier change or that of a later fault would seem to be its effect.
+        let may_follow_cause = |takeover: &&LeaderTakeover| {
+            let Some(began_ns) = cause.map(|it| start_ns(it).0) else { return true };
+            began_ns <= takeover.time_ns
+                && self.deposer(takeover).is_none_or(|it| start_ns(it).0 <= began_ns)
+        };
+        caused.or_else(|| during().filter(may_follow_cause).find(is_of_site))
     }
 
     /// Returns the period from the heal of a fault to the first answer of its target.

@@ -91,4 +91,15 @@ impl ViolationDiagnosis {
         let mut suspects = self.attribution.suspects();
         self.fault.is_none() || suspects.any(|it| families_of(&it.kind).contains(&POWER_FAILURES))
     }
+
+    /// Returns whether the power failure at `time_ns` is named as a cause or a candidate, or the
+    /// records allow no diagnosis.
+    pub(in crate::report) fn suspects_power_failure_at(&self, time_ns: u64) -> bool {
+        let causes = self.damage.windows().map(|it| &it.cause).chain([&self.attribution]);
+        let mut suspects = causes.flat_map(|cause| cause.suspects());
+        self.fault.is_none()
+            || suspects.any(|it| {
+                families_of(&it.kind).contains(&POWER_FAILURES) && it.is_active_at(time_ns)
+            })
+    }
 }

@@ -58,7 +58,8 @@ impl SuspectRounds {
     pub(in crate::report) fn summary_lines(&self) -> Vec<SummaryLine> {
         let Some(first) = self.rounds.first() else { return Vec::new() };
         let shown = self.first_shown..self.first_shown + ROUNDS_SHOWN_MAX;
-        let heading = format!("the rounds from {}:", seconds(first.began_ns));
+        let (began, n_rounds) = (seconds(first.began_ns), self.rounds.len());
+        let heading = format!("the rounds from {began}, {n_rounds} in all until the violation:");
         let mut lines = vec![SummaryLine::evidence(heading)];
         for (index, round) in self.rounds.iter().enumerate() {
             let text = format!("round {} at {}: {round}", round.number, seconds(round.began_ns));

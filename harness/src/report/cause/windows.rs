@@ -337,7 +337,9 @@ impl<'a> WindowFinder<'a> {
                 // What happens before any fault needs none later.
                 None => earlier.candidate_faults.is_empty() || earlier.has_same_suspects(&cause),
             };
-            match windows.last_mut().filter(|window| is_continued(&window.1)) {
+            let is_repeated =
+                !is_loss && self.repeats_damage(&misses[..start], &misses[start..end]);
+            match windows.last_mut().filter(|window| is_repeated || is_continued(&window.1)) {
                 Some(window) => window.0 = end,
                 None => windows.push((end, cause, site.found_ns)),
             }
@@ -353,6 +355,17 @@ impl<'a> WindowFinder<'a> {
             }
         });
         windows.collect()
+    }
+
+    /// Returns whether `series` only shows the damage of the `earlier` reads again: the same node
+    /// missed writes that it should have had by then, and no fault has begun since.
+    fn repeats_damage(&self, earlier: &[MissedWrite<'_>], series: &[MissedWrite<'_>]) -> bool {
+        let (Some(previous), Some(first)) = (earlier.last(), series.first()) else { return false };
+        let is_as_before = |it: &MissedWrite<'_>| {
+            it.read.node == previous.read.node && returned_ns(it.write) < previous.read.invoked_ns
+        };
+        let n_faults = |read: &Operation| self.faults.begun_by(returned_ns(read)).count();
+        n_faults(previous.read) == n_faults(first.read) && series.iter().all(is_as_before)
     }
 
     /// Builds the windows of the vanished writes `misses`. A power failure destroys only unsynced

@@ -3,8 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use serde::Serialize;
 use squall_checker::history::History;
 use squall_checker::history::mark::{FileLoss, HarnessEvent, PowerLoss};
+use squall_checker::seconds::seconds;
 use squall_checker::sorting::LightSort as _;
 
 use crate::support::console::formatting::{escape_text, format_ms_as_seconds, plural};
@@ -12,10 +14,19 @@ use crate::support::console::formatting::{escape_text, format_ms_as_seconds, plu
 /// Maximum number of files in `/tmp` and `/dev/shm` that a message names.
 const SCRATCH_NAMED_MAX: usize = 5;
 
+/// What a node lost in one power failure, and when that was recorded.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(transparent)]
+pub(in crate::report) struct TimedPowerLoss {
+    #[serde(skip)]
+    pub(in crate::report) time_ns: u64,
+    loss: PowerLoss,
+}
+
 /// Returns the power losses recorded in `history`, in chronological order.
-pub(in crate::report) fn read_power_losses(history: &History) -> Vec<PowerLoss> {
-    let losses = history.events().filter_map(|(_, event)| match event {
-        HarnessEvent::PowerLoss(loss) => Some(loss.clone()),
+pub(in crate::report) fn read_power_losses(history: &History) -> Vec<TimedPowerLoss> {
+    let losses = history.events().filter_map(|(time_ns, event)| match event {
+        HarnessEvent::PowerLoss(loss) => Some(TimedPowerLoss { time_ns, loss: loss.clone() }),
         _ => None,
     });
     losses.collect()
@@ -25,20 +36,24 @@ pub(in crate::report) fn read_power_losses(history: &History) -> Vec<PowerLoss> 
 /// that lost the oldest changes come first: they are the most suspicious, because a store that
 /// syncs correctly loses only its latest writes.
 pub(in crate::report) fn describe_disk_losses(
-    losses: &[PowerLoss],
+    losses: &[TimedPowerLoss],
     max_files: usize,
 ) -> Vec<String> {
-    let suspicion = |file: &FileLoss| (!file.sync_thwarted, file.age_ms);
-    let mut oldest: BTreeMap<(&str, &str), &FileLoss> = BTreeMap::new();
-    for PowerLoss { node, files, .. } in losses {
+    let suspicion = |(_, file): &(u64, &FileLoss)| (!file.sync_thwarted, file.age_ms);
+    let mut oldest: BTreeMap<(&str, &str), (u64, &FileLoss)> = BTreeMap::new();
+    for TimedPowerLoss { time_ns, loss: PowerLoss { node, files, .. } } in losses {
         for file in files {
-            let kept = oldest.entry((node, &file.path)).or_insert(file);
-            *kept = if suspicion(file) > suspicion(kept) { file } else { kept };
+            let timed = (*time_ns, file);
+            let kept = oldest.entry((node, &file.path)).or_insert(timed);
+            if suspicion(&timed) > suspicion(kept) {
+                *kept = timed;
+            }
         }
     }
     let mut all: Vec<_> = oldest.into_iter().collect();
-    all.light_sort_by_key(|(_, file)| Reverse(suspicion(file)));
-    let sentence = |((node, path), file): &((&str, &str), &FileLoss)| {
+    all.light_sort_by_key(|(_, timed)| Reverse(suspicion(timed)));
+    let sentence = |((node, path), (time_ns, file)): &((&str, &str), (u64, &FileLoss))| {
+        let when = seconds(*time_ns);
         let (node, path, bytes) =
             (escape_text(node), escape_text(path), plural(file.bytes, "byte"));
         let age = match file.age_ms {
@@ -52,11 +67,11 @@ pub(in crate::report) fn describe_disk_losses(
         let kind = if path.ends_with('/') { "directory" } else { "file" };
         match file.lost_name {
             true => format!(
-                "power failure: {node} lost the {kind} `{path}` ({bytes}), whose directory entry \
-                 was created {age} earlier{why}"
+                "power failure at {when}: {node} lost the {kind} `{path}` ({bytes}), whose \
+                 directory entry was created {age} earlier{why}"
             ),
             false => format!(
-                "power failure: {node} lost {bytes} of `{path}`, written {age} earlier{why}"
+                "power failure at {when}: {node} lost {bytes} of `{path}`, written {age} earlier{why}"
             ),
         }
     };
@@ -67,9 +82,9 @@ pub(in crate::report) fn describe_disk_losses(
 }
 
 /// Returns one message per node that had files in `/tmp` or `/dev/shm` when its power failed.
-pub(in crate::report) fn describe_lost_temporary_files(losses: &[PowerLoss]) -> Vec<String> {
+pub(in crate::report) fn describe_lost_temporary_files(losses: &[TimedPowerLoss]) -> Vec<String> {
     let mut by_node: BTreeMap<&str, BTreeMap<&str, u64>> = BTreeMap::new();
-    for loss in losses.iter().filter(|loss| !loss.scratch.is_empty()) {
+    for loss in losses.iter().map(|it| &it.loss).filter(|loss| !loss.scratch.is_empty()) {
         let files = by_node.entry(&loss.node).or_default();
         files.extend(loss.scratch.iter().map(|(path, bytes)| (path.as_str(), *bytes)));
     }

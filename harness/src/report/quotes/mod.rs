@@ -63,6 +63,12 @@ impl NodeQuotation {
         lines
     }
 
+    /// Returns whether this has the output that a finding's `evidence` cites, as in `n1: text`.
+    pub(super) fn contains(&self, evidence: &str) -> bool {
+        let Some((_, text)) = evidence.split_once(": ") else { return false };
+        self.lines.iter().any(|line| line.trim() == text.trim())
+    }
+
     /// Returns a paragraph of `witness.txt`.
     pub(super) fn to_paragraph(&self) -> String {
         format!("\n{}:\n  {}\n", self.title, self.lines.join("\n  "))

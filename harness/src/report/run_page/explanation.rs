@@ -126,7 +126,10 @@ fn verdict_reasons(report: &Report) -> Html {
     // The diagram of an isolation violation lists its own transactions and numbered reasons.
     let drawn = report.judgement.levels.as_ref().and_then(|levels| levels.primary_violation());
     let drawn = drawn.map(|it| [it.lines(), it.because.clone()].concat()).unwrap_or_default();
-    let evidence = finding.evidence.iter().filter(|line| !drawn.contains(line));
+    let evidence = finding
+        .evidence
+        .iter()
+        .filter(|line| !drawn.contains(line) && !report.evidence.quotes(line));
     html! {
         ul.why {
             li { (to_sentence(&finding.message)) }

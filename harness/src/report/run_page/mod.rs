@@ -72,7 +72,7 @@ pub(crate) fn render_run_page(report: &Report, inputs: &HtmlReportInputs<'_>) ->
             messages.map(|messages| messages.render_body()).unwrap_or_default(),
         ),
         ("Details", "details", details_section(report, inputs, &summary)),
-        ("Rules", "rules", tables::render_rule_verdicts_table(&summary)),
+        ("Rules", "rules", tables::render_rule_verdicts_table(report, &summary)),
         ("Assertions", "assertions", tables::assertions_table(&summary)),
         ("Faults", "faults", tables::faults_table(&summary)),
         ("Rounds", "rounds", tables::rounds_table(inputs, &summary)),
@@ -168,6 +168,7 @@ fn details_section(
     inputs: &HtmlReportInputs<'_>,
     summary: &ReportContent<'_>,
 ) -> Html {
+    let has_rounds = super::cause::recorded_rounds(inputs.history).next().is_some();
     html! {
         ul.lead {
             li { (summary.sentence) }
@@ -186,7 +187,8 @@ fn details_section(
             @for (kind, it) in summary.outages.by_kind() {
                 li {
                     "Longest outage for " (kind) ": " (it.describe_longest()) ". Available "
-                    (it.available_percent()) " of the time."
+                    (it.available_percent()) " of the time"
+                    @if has_rounds { ", not counting the requests of rounds" } "."
                 }
             }
             @for lost in

@@ -31,11 +31,12 @@ const ROWS_MAX: usize = 1_000;
 /// Maximum number of characters shown of an embedded file.
 const FILE_CHARS_MAX: usize = 20_000;
 
-pub(super) fn render_rule_verdicts_table(summary: &ReportContent<'_>) -> Html {
+pub(super) fn render_rule_verdicts_table(report: &Report, summary: &ReportContent<'_>) -> Html {
     let rows = summary.rules.iter().map(|rule| {
+        let evidence = rule.evidence.iter().filter(|line| !report.evidence.quotes(line));
         let found = html! {
             (rule.message)
-            @for line in rule.evidence.iter().take(20) { br; (truncate_chars(line, 400)) }
+            @for line in evidence.take(20) { br; (truncate_chars(line, 400)) }
         };
         let name = html! { (rule.name) };
         ([name, verdict_badge(rule.verdict), found], rule.verdict == Verdict::Invalid)

@@ -186,12 +186,12 @@ impl Report {
 
     /// Names the most suspicious data that a power failure destroyed, if that may be the cause.
     pub(in crate::report) fn describe_decisive_loss(&self) -> Option<String> {
-        let cause = &self.evidence.cause;
-        let is_suspected = cause.may_stem_from_disks() || cause.damage.has_lost_writes();
-        if self.judgement.verdict != Verdict::Invalid || !is_suspected {
+        if self.judgement.verdict != Verdict::Invalid {
             return None;
         }
-        losses::describe_disk_losses(&self.evidence.losses, 1).into_iter().next()
+        let mut suspected = self.evidence.losses.clone();
+        suspected.retain(|loss| self.evidence.cause.suspects_power_failure_at(loss.time_ns));
+        losses::describe_disk_losses(&suspected, 1).into_iter().next()
     }
 
     /// Says why the reported violation happened, as far as the records show.

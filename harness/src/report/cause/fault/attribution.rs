@@ -76,6 +76,10 @@ impl SuspectFault {
         }
     }
 
+    pub(in crate::report::cause) fn is_active_at(&self, time_ns: u64) -> bool {
+        (self.asked_ns..=self.to_ns.unwrap_or(u64::MAX)).contains(&time_ns)
+    }
+
     /// Names the fault with its target and time, such as `kill (n1) from 1.700 s to 2.000 s`.
     fn describe(&self) -> String {
         let target = match self.target.as_str() {

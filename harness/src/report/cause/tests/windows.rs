@@ -349,3 +349,49 @@ fn a_write_is_lost_to_the_partition_that_cut_off_its_node() {
     );
     assert_eq!(suspects("register", &rows), (Some(0), vec![]));
 }
+
+#[test]
+fn a_final_read_keeps_no_write_that_the_last_restart_of_its_node_lost() {
+    let lost = |restarted: &str| {
+        let rows = format!(
+            "n1 write 1; n1 write 2; final; n1 read 2; +power {restarted}; -power {restarted}; n2 read 1; end"
+        );
+        reports("register", &rows).2["lost_writes"]["count"].as_u64()
+    };
+    assert_eq!(lost("n1"), Some(1));
+    assert_eq!(lost("n2"), None);
+}
+
+#[test]
+fn reads_that_miss_old_writes_again_share_a_window_until_the_next_fault() {
+    let n_windows = |between: &str| {
+        let rows = format!(
+            "n1 write 1; +partition n2; n1 write 2; n2 read 1; -partition n2; {} {between} n2 read 1; \
+             n2 read 2; end",
+            idle(40)
+        );
+        reports("register", &rows).2["stale_reads"]["windows"].as_array().unwrap().len()
+    };
+    assert_eq!(n_windows(""), 1);
+    assert_eq!(n_windows("+kill n2; -kill n2;"), 2);
+}
+
+#[test]
+fn a_loss_on_disk_is_quoted_with_its_time_and_only_for_a_suspected_power_failure() {
+    let terminal = |loss_ns: u64| {
+        let rows = format!(
+            "+power n1; -power n1; {} n1 write 1; n1 read 1; +power n1; -power n1; final; n1 read null; end",
+            idle(30)
+        );
+        let mut history = history("register", &rows);
+        let file = json!({"path": "wal", "bytes": 9, "age_ms": 5, "lost_name": false});
+        let value = json!({"node": "n1", "files": [file], "scratch": []});
+        let line = json!({"time": loss_ns, "type": "info", "process": "harness", "f": "power-loss", "value": value});
+        let other = squall_checker::history::History::read(format!("{line}\n").as_bytes()).unwrap();
+        history.marks.push(other.marks[0].clone());
+        let report = Report::from_history(&history, NodeTraceAvailability::Missing);
+        report.describe_decisive_loss()
+    };
+    assert_eq!(terminal(150_000_000), None);
+    assert!(terminal(3_550_000_000).unwrap().starts_with("power failure at 3.550 s: n1 lost"));
+}
