@@ -37,7 +37,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use self::late::PatientClient;
-pub(crate) use self::round_clients::RoundClients;
+pub(crate) use self::round_clients::{BranchCounts, RoundClients};
 use super::binding::NodeSelectingClient;
 use super::clients::{
     ClientDriver, ClientIndex, ClientStats, DriverSettings, is_stopped, wait_for_stop,

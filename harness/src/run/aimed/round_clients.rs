@@ -198,6 +198,25 @@ fn connect(
     Box::new(NodeSelectingClient::new(system, nodes, (number, selector), Arc::clone(activity)))
 }
 
+/// The writes of a branch, which may still be under way.
+pub(crate) struct BranchWrites {
+    /// Ends with the last write.
+    pub(crate) task: JoinHandle<()>,
+    pub(crate) counts: Arc<BranchCounts>,
+}
+
+pub(crate) struct BranchCounts {
+    n_begun: AtomicU32,
+    n_taken: AtomicU32,
+}
+
+impl BranchCounts {
+    /// Returns how many bulk writes the node has not refused. A leader may step down before the last.
+    pub(crate) fn n_taken(&self) -> u32 {
+        self.n_taken.load(Ordering::Relaxed)
+    }
+}
+
 impl RoundClients {
     /// Waits for the requests in flight, and closes all clients.
     async fn finish(&self) -> ClientStats {
@@ -352,33 +371,35 @@ impl RoundClients {
         older.into_iter().for_each(|key| self.send(node, self.read_request(key)));
     }
 
-    /// Sends up to `n_writes` writes to `node`, as fast as possible. The task ends with the last.
-    pub(crate) fn write_branch(self: &Arc<Self>, node: usize, n_writes: u32) -> JoinHandle<()> {
+    /// Sends up to `n_writes` writes to `node`, as fast as possible.
+    pub(crate) fn write_branch(self: &Arc<Self>, node: usize, n_writes: u32) -> BranchWrites {
         let n_patient = if n_writes <= 3 { n_writes } else { 1 };
         self.write(node, n_patient);
         let bulk_key = self.new_key(if self.pads { PADDED_KEY } else { "r" });
-        let n_sent = Arc::new(AtomicU32::new(n_patient));
+        let counts = Arc::new(BranchCounts { n_begun: n_patient.into(), n_taken: 0.into() });
         let mut writers = JoinSet::new();
         for _ in n_patient..n_writes.min(n_patient + ROUND_CLIENTS_FOR_BRANCHES) {
             let Some(mut busy) = self.hasty.take_idle() else { break };
-            let (clients, bulk_key, n_sent) =
-                (Arc::clone(self), Arc::clone(&bulk_key), Arc::clone(&n_sent));
+            let clients = Arc::clone(self);
+            let bulk_key = Arc::clone(&bulk_key);
+            let counts = Arc::clone(&counts);
             let writer = async move {
-                clients.send_bulk(&mut busy, node, &bulk_key, (&n_sent, n_writes)).await;
+                clients.send_bulk(&mut busy, node, &bulk_key, (&counts, n_writes)).await;
                 clients.hasty.give_back(busy);
             };
             writers.spawn_on(writer, &self.runtime);
         }
-        self.runtime.spawn(async move { drop(writers.join_all().await) })
+        let task = self.runtime.spawn(async move { drop(writers.join_all().await) });
+        BranchWrites { task, counts }
     }
 
-    /// Writes until `n_sent` reaches `n_writes`, or the node refuses. Two writes have keys of their own.
+    /// Writes until `n_writes` have begun, or the node refuses. Two writes have keys of their own.
     async fn send_bulk(
         &self,
         busy: &mut BusyDriver,
         node: usize,
         bulk_key: &Arc<str>,
-        (n_sent, n_writes): (&AtomicU32, u32),
+        (counts, n_writes): (&BranchCounts, u32),
     ) {
         let Some(activity) = self.activity.upgrade().filter(|_| node < self.nodes.len()) else {
             return;
@@ -391,7 +412,7 @@ impl RoundClients {
             node,
         ));
         while self.can_afford_process() {
-            let key = match n_sent.fetch_add(1, Ordering::Relaxed) {
+            let key = match counts.n_begun.fetch_add(1, Ordering::Relaxed) {
                 index if index >= n_writes => return,
                 index if index == n_writes / 4 || index == n_writes - 1 => self.new_key("r"),
                 _ => Arc::clone(bulk_key),
@@ -400,6 +421,7 @@ impl RoundClients {
             if matches!(outcome, None | Some(ClientOutcome::Failed(_))) {
                 return;
             }
+            counts.n_taken.fetch_add(1, Ordering::Relaxed);
         }
     }
 

@@ -34,7 +34,7 @@ use super::inject::InjectionOutcome;
 use super::mechanism::gates::GateInjector;
 use crate::plan::schedule::episode::pace::StorePace;
 use crate::plan::{FaultInjection, RunPlan};
-use crate::run::aimed::RoundClients;
+use crate::run::aimed::{BranchCounts, RoundClients};
 use crate::stores::Member;
 
 /// How often a wait looks at what no packet announces, such as an acknowledgement.
@@ -88,8 +88,8 @@ struct Bout<'a> {
     last: Aftermath,
     /// The majority of the first round, once that has been played.
     first_majority: Option<Vec<usize>>,
-    /// The number of writes in each large branch that no commit has erased.
-    large_branches: BTreeMap<usize, u32>,
+    /// The large branches that no commit has erased.
+    large_branches: BTreeMap<usize, Arc<BranchCounts>>,
     /// The latest branch, whose writes may still be under way.
     branch: Option<(usize, JoinHandle<()>)>,
     n_restarts: usize,

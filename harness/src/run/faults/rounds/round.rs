@@ -178,7 +178,7 @@ impl Bout<'_> {
         };
         self.n_failed_elections = 0;
         self.election = (self.election + began.elapsed()) / 2;
-        let branch = self.large_branches.get(&leader).copied();
+        let branch = self.large_branches.get(&leader).map(|it| it.n_taken());
         let cut = choices.cut_of_leader(match branch {
             Some(_) => LargeBranch::Leader,
             None if self.large_branches.is_empty() => LargeBranch::Nobody,
@@ -193,7 +193,10 @@ impl Bout<'_> {
             RoundCut::Counted => Allowance::Packets(packets),
             RoundCut::Transfer => {
                 let value_bytes = self.clients.as_ref().map_or(0, |it| it.bytes_per_write());
-                let bytes = rng.random_range(0..=u64::from(branch.unwrap_or(0)) * value_bytes);
+                // A late cut lets a whole message arrive, whatever size the store's messages have.
+                let percent =
+                    rng.random_range(if choices.script.is_some() { 75..95 } else { 0..95 });
+                let bytes = u64::from(branch.unwrap_or(0)) * value_bytes * percent / 100;
                 Allowance::Transfer { packets: 2 * PACKETS_MAX, bytes }
             }
             RoundCut::Acknowledged | RoundCut::Long => Allowance::Open,
@@ -352,9 +355,10 @@ impl Bout<'_> {
             return 0;
         }
         let n_writes = choices.branch("branch", self.style);
-        self.branch = Some((target.node, clients.write_branch(target.node, n_writes)));
+        let writes = clients.write_branch(target.node, n_writes);
+        self.branch = Some((target.node, writes.task));
         if n_writes > SMALL_BRANCH_MAX {
-            self.large_branches.insert(target.node, n_writes);
+            self.large_branches.insert(target.node, writes.counts);
         }
         n_writes
     }
