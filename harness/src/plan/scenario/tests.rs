@@ -100,7 +100,8 @@ fn a_mistake_gets_its_line_and_a_suggestion() {
         ("raft", "read x\nend\nread x", "line 3: this step follows `end`"),
         ("raft", "# nothing", "there is no step"),
         ("raft --workload=register", "append x 1", "add `--workload list-append`"),
-        ("raft --workload=register", "delete x", "`--deletes 20`"),
+        ("quorum --workload=register", "delete x", "`--deletes 20`"),
+        ("raft --workload=register", "delete x", "raft has no `delete`"),
         ("quorum", "kill leader", "as in `write x 1 as L`"),
         ("quorum", "transfer n1", "cannot"),
     ] {

@@ -201,6 +201,6 @@ function draw() {
     write(text, left + 4, STRIP + 32, 'bad', 'left', 600);
     end = left + 12 + text.length * 7;
   }
-  find('range').textContent = `${seconds(view.from, 3)} to ${seconds(view.to, 3)}, operations begun: ${
-    count(inView)}`;
+  find('range').textContent = `${seconds(view.from, 3)} to ${seconds(view.to, 3)}, ${
+    count(inView)} operation${inView === 1 ? '' : 's'} begun`;
 }

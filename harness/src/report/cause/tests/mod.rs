@@ -22,11 +22,14 @@ fn history(workload: &str, rows: &str) -> History {
         if let Some(kind) = words[0].strip_prefix(['+', '-']) {
             let is_start = words[0].starts_with('+');
             faults.extend(is_start.then_some(kind));
-            let value = json!({
+            let mut value = json!({
                 "id": faults.iter().rposition(|it| *it == kind),
                 "stage": if is_start { "applied" } else { "healed" },
                 "resolved": {"resolved": {"nodes": [words[1]]}}, "probe": {"ok": true},
             });
+            if words.get(2) == Some(&"down") {
+                value["resolved"]["resolved"]["state"] = json!({"down": [words[1]]});
+            }
             let line = json!({
                 "time": time, "type": "info", "process": "nemesis", "f": kind, "value": value,
             });

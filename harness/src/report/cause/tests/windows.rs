@@ -354,7 +354,7 @@ fn a_write_is_lost_to_the_partition_that_cut_off_its_node() {
 fn a_final_read_keeps_no_write_that_the_last_restart_of_its_node_lost() {
     let lost = |restarted: &str| {
         let rows = format!(
-            "n1 write 1; n1 write 2; final; n1 read 2; +power {restarted}; -power {restarted}; n2 read 1; end"
+            "n1 write 1; n1 write 2; final; n1 read 2; +power {restarted} down; -power {restarted} down; n2 read 1; end"
         );
         reports("register", &rows).2["lost_writes"]["count"].as_u64()
     };
