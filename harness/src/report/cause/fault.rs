@@ -227,6 +227,14 @@ impl<'a> RunFaults<'a> {
         let mut weighed: Vec<(f64, &InjectionRecord)> = weighed.collect();
         weighed.sort_by(|one, other| other.0.total_cmp(&one.0));
         let Some(&(best, first)) = weighed.first() else { return FaultAttribution::default() };
+        // What an earlier fault may have left behind explains less than a cut around the write.
+        if end_ns(first).1 < site.sent_ns
+            && let Some(cut) = self.cut_behind_missed_writes(site)
+        {
+            let likely_fault = Some(SuspectFault::new(cut));
+            let leader_change = self.find_leader_change(site, Some(cut)).cloned();
+            return FaultAttribution { likely_fault, leader_change, ..Default::default() };
+        }
         let n_close = weighed.iter().filter(|(weight, _)| weight * MARGIN > best).count();
         let is_recent = site.sent_ns <= self.recovery_ns(first).1.saturating_add(LINGER_NS)
             || self.has_left_deposed_leader(first, site);

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use squall_checker::history::timeline::InjectionRecord;
 
 use super::{
-    FaultNeed, NEAR_NS, NODE_CRASHES, RunFaults, ViolationSite, end_ns, families_of, has_deposed,
-    is_active_at, is_background, is_clock, is_on_node, start_ns, targets,
+    FaultNeed, LAG_NS, NEAR_NS, NODE_CRASHES, RunFaults, ViolationSite, end_ns, families_of,
+    has_deposed, is_active_at, is_background, is_clock, is_on_node, start_ns, targets,
 };
 use crate::results::fault_family::DISK_FAULTS;
 
@@ -58,6 +58,23 @@ impl<'a> RunFaults<'a> {
         cuts.find(|it| end_ns(it).0 <= site.written_ns)
     }
 
+    /// Returns the partition that cut off a writer before the first write had time to spread,
+    /// and until another node missed it.
+    pub(super) fn cut_behind_missed_writes(
+        &self,
+        site: &ViolationSite<'_>,
+    ) -> Option<&'a InjectionRecord> {
+        if site.is_loss {
+            return None;
+        }
+        self.begun_by(site.written_ns.saturating_add(LAG_NS)).find(|fault| {
+            is_cut(fault)
+                && is_active_at(fault, site.affected_ns.0)
+                && site.other_nodes.iter().any(|writer| is_on_node(fault, writer))
+                && site.nodes.iter().any(|reader| !is_on_node(fault, reader))
+        })
+    }
+
     /// Returns the only fault that hit the nodes of a loss while the writes were at risk, if it cut off
     /// their node when they were sent, or crashed the nodes that had them or later lacked them.
     pub(super) fn sole_direct_cause(
@@ -97,9 +114,12 @@ impl<'a> RunFaults<'a> {
     }
 }
 
+fn is_cut(fault: &InjectionRecord) -> bool {
+    FaultNeed::candidates_for(&fault.kind)[0] == FaultNeed::Network && !is_background(fault)
+}
+
 fn has_cut_off(fault: &InjectionRecord, site: &ViolationSite<'_>) -> bool {
-    FaultNeed::candidates_for(&fault.kind)[0] == FaultNeed::Network
-        && !is_background(fault)
+    is_cut(fault)
         && is_active_at(fault, site.sent_ns)
         && !site.nodes.is_empty()
         && site.nodes.iter().all(|node| is_on_node(fault, node))
