@@ -106,6 +106,9 @@ impl RunPlan {
         if steps.iter().all(|it| it.step == Step::End) {
             return Err("there is no step; write one on each line, such as `write x 1`".into());
         }
+        if steps.iter().any(|it| it.step == Step::StartWorkload) {
+            plan.add_aimed_clients();
+        }
         let faults = steps.iter().filter_map(|it| match &it.step {
             Step::Fault(fault) | Step::Restart(fault) => Some(fault),
             _ => None,

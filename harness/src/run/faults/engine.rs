@@ -15,7 +15,6 @@ use tokio::time::Instant;
 use tracing::{Instrument, info_span};
 
 use super::activity::ClientActivity;
-use super::cues::stranded_nodes;
 use super::episodes::EpisodeRunner;
 use super::episodes::progress::EpisodeProgress;
 use super::heal::FaultObservations;
@@ -361,9 +360,7 @@ impl FaultEngine {
                     Some(ms) => pulses = Some(self.repeat_until(&resolved.state, ms, over).await?),
                     None => over.await?,
                 }
-                let stranded =
-                    stranded_nodes(&resolved, &injection.nodes_in_scope(self.cluster.roles()));
-                self.activity.cues.announce_return(stranded).await;
+                self.announce_return(injection, &resolved).await;
                 let observations = FaultObservations { pulses, packet, secession };
                 self.heal(injection, &resolved, observations).await.map(drop)
             }

@@ -10,6 +10,7 @@ use squall_nemeses::{FaultMechanism, ResolvedFault};
 use tokio::time::Instant;
 use tracing::info;
 
+use super::cues::stranded_nodes;
 use super::engine::FaultEngine;
 use super::inject::InjectionOutcome;
 use super::mechanism::FaultToVerify;
@@ -37,6 +38,16 @@ pub(super) struct FaultObservations {
 }
 
 impl FaultEngine {
+    /// Lets the aimed clients reach the nodes that the heal of `injection` will bring back.
+    pub(super) async fn announce_return(
+        &self,
+        injection: &FaultInjection,
+        resolved: &ResolvedFault,
+    ) {
+        let stranded = stranded_nodes(resolved, &injection.nodes_in_scope(self.cluster.roles()));
+        self.activity.cues.announce_return(stranded).await;
+    }
+
     /// Heals one fault and verifies that it is gone. Records the evidence in the history, together
     /// with the `observations` made while the fault was active. Returns whether the heal was verified.
     ///

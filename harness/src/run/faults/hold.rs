@@ -55,6 +55,7 @@ impl FaultEngine {
         let mechanism = injection.fault.mechanism();
         let retry = InjectionRetryDeadline { latest_start: end, end };
         let retry = (mechanism == FaultMechanism::System).then_some(retry);
+        self.activity.cues.give_notice(None).await;
         match self.inject(&injection, None, (retry, end)).await? {
             InjectionOutcome::Active(resolved, _, secession) => {
                 if let Some(why) = self.failure_of(injection.id) {
@@ -104,6 +105,7 @@ impl FaultEngine {
         if !is_to_heal {
             return Ok(false);
         }
+        self.announce_return(&injection, &resolved).await;
         self.heal(&injection, &resolved, FaultObservations { pulses, packet: None, secession })
             .await
     }

@@ -8,7 +8,9 @@ use squall_checker::check::final_state::is_proved_by_waiting;
 
 use super::{FINAL_RUNS_MIN, Options, ShrinkSession, trial_wait_ms};
 use crate::jobs::AttemptOutcome;
-use crate::jobs::shrink::scenario::{ScenarioCandidate, candidates, without_step};
+use crate::jobs::shrink::scenario::{
+    READABLE_STEPS_MAX, ScenarioCandidate, candidates, without_steps,
+};
 use crate::jobs::shrink::store::{FoundScenario, ReproductionRate};
 use crate::plan::RunPlan;
 use crate::results::RunDirectory;
@@ -38,13 +40,16 @@ pub(super) struct TriedScenario {
 }
 
 impl TriedScenario {
-    /// Prefers the more reliable scenario, and then the shorter one.
-    fn rank(&self) -> (u32, Reverse<usize>) {
-        (self.trial.hits.min(TRIAL_HITS_ENOUGH), Reverse(n_steps(&self.candidate.plan)))
+    /// Prefers a readable scenario that fails in half of its runs, then the more reliable one, and then
+    /// the shorter one.
+    fn rank(&self) -> (bool, u32, Reverse<usize>) {
+        let n_steps = n_steps(&self.candidate.plan);
+        let is_usable = n_steps <= READABLE_STEPS_MAX && self.trial.hits >= TRIAL_RUNS;
+        (is_usable, self.trial.hits.min(TRIAL_HITS_ENOUGH), Reverse(n_steps))
     }
 
     fn is_good_enough(&self) -> bool {
-        self.rank() >= (TRIAL_HITS_ENOUGH, Reverse(STEPS_ENOUGH))
+        self.rank() >= (true, TRIAL_HITS_ENOUGH, Reverse(READABLE_STEPS_MAX))
     }
 }
 
@@ -76,24 +81,43 @@ impl ShrinkSession<'_> {
         }
         let tried = self.original_scenario.take().into_iter().chain(of_smallest);
         let Some(best) = tried.max_by_key(TriedScenario::rank) else { return Ok(()) };
-        let TriedScenario { candidate: ScenarioCandidate { mut plan, run }, mut trial } = best;
-        for index in (0..n_steps(&plan)).rev() {
-            if n_steps(&plan) <= STEPS_ENOUGH {
-                break;
-            }
-            let Some(smaller) = without_step(&plan, index) else { continue };
-            let rate = self.try_scenario(&smaller, began + 3 * fifth)?;
-            if rate.hits >= trial.hits.clamp(TRIAL_RUNS, TRIAL_HITS_ENOUGH) {
-                plan = smaller;
-                trial = rate;
-            }
-        }
+        let TriedScenario { candidate: ScenarioCandidate { plan, run }, trial } =
+            self.remove_steps(best, began + 3 * fifth)?;
         let mut rate = self.run_scenario(&plan, RATE_RUNS, began + 4 * fifth)?;
         // The trial flatters the candidate that won it, so it counts only if the other runs say little.
         if rate.hits == 0 || rate.runs < 2 * TRIAL_RUNS {
             rate = rate.plus(trial);
         }
         self.store.save_scenario(found_scenario(&ScenarioCandidate { plan, run }, rate))
+    }
+
+    /// Removes ever shorter stretches of steps, as long as the scenario stays as reliable.
+    fn remove_steps(
+        &mut self,
+        mut best: TriedScenario,
+        deadline: Instant,
+    ) -> Result<TriedScenario> {
+        // Few trials cannot tell a rate of one half from a lower one, so a race keeps its repetitions.
+        let is_certain = best.trial.hits == best.trial.runs;
+        let n_enough = if is_certain { STEPS_ENOUGH } else { READABLE_STEPS_MAX };
+        let hits_needed = best.trial.hits.max(TRIAL_RUNS);
+        let mut stretch = n_steps(&best.candidate.plan).div_ceil(4);
+        while stretch > 0 {
+            let mut end = n_steps(&best.candidate.plan);
+            while end > 0 && n_steps(&best.candidate.plan) > n_enough {
+                let start = end.saturating_sub(stretch);
+                if let Some(smaller) = without_steps(&best.candidate.plan, start..end) {
+                    let trial = self.try_scenario(&smaller, deadline)?;
+                    if trial.hits >= hits_needed {
+                        best.candidate.plan = smaller;
+                        best.trial = trial;
+                    }
+                }
+                end = start.min(n_steps(&best.candidate.plan));
+            }
+            stretch /= 2;
+        }
+        Ok(best)
     }
 
     /// Saves and returns a scenario that reproduces the original run's failure.
@@ -125,8 +149,9 @@ impl ShrinkSession<'_> {
         let mut best: Option<TriedScenario> = None;
         for candidate in candidates(plan, example) {
             let trial = self.try_scenario(&candidate.plan, deadline)?;
-            if trial.hits > best.as_ref().map_or(0, |it| it.trial.hits) {
-                best = Some(TriedScenario { candidate, trial });
+            let tried = TriedScenario { candidate, trial };
+            if trial.hits > 0 && best.as_ref().is_none_or(|it| it.rank() < tried.rank()) {
+                best = Some(tried);
             }
             if trial.hits >= TRIAL_HITS_ENOUGH {
                 break;

@@ -1,10 +1,24 @@
-//! Leaves one step out of a scenario, and keeps the rest correct.
+//! Leaves steps out of a scenario, and keeps the rest correct.
+
+use std::ops::Range;
 
 use crate::plan::RunPlan;
 
+/// Returns the plan whose scenario lacks as many of these `steps` as possible, but at least one.
+pub(in crate::jobs::shrink) fn without_steps(
+    plan: &RunPlan,
+    steps: Range<usize>,
+) -> Option<RunPlan> {
+    let mut smaller = None;
+    for index in steps.rev() {
+        smaller = without_step(smaller.as_ref().unwrap_or(plan), index).or(smaller);
+    }
+    smaller
+}
+
 /// Returns the plan whose scenario lacks the step at `index`, if there is a correct one. A step that
 /// states a result is never left out.
-pub(in crate::jobs::shrink) fn without_step(plan: &RunPlan, index: usize) -> Option<RunPlan> {
+fn without_step(plan: &RunPlan, index: usize) -> Option<RunPlan> {
     let mut lines = plan.scenario.as_ref()?.lines.clone();
     if lines.get(index)?.split(' ').any(|word| word == "expect") {
         return None;

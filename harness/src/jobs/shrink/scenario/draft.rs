@@ -18,6 +18,13 @@ const PAUSE_MS_MIN: u64 = 150;
 /// The time for which the workload runs if the run had no fault.
 const CALM_MS: u64 = 3_000;
 
+/// A person still reads a scenario of this many steps.
+pub(in crate::jobs::shrink) const READABLE_STEPS_MAX: usize = 12;
+
+/// How often a repeating scenario has its faults at most, and the longest pause before each time.
+const REPETITIONS_MAX: usize = 5;
+const REPETITION_PAUSE_NS_MAX: u64 = 500 * NS_PER_MS;
+
 /// How closely a scenario follows the run.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct DraftStyle {
@@ -26,6 +33,8 @@ pub(super) struct DraftStyle {
     pub(super) has_workload: bool,
     /// Whether it names the same nodes, rather than nodes in the same state.
     pub(super) has_fixed_nodes: bool,
+    /// Whether it repeats its faults under the workload, since one occurrence rarely wins a race.
+    pub(super) repeats: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -113,6 +122,11 @@ impl Draft<'_> {
             self.lines.push("start workload".into());
             last_ns = timeline.phase_began_ns(RunPhase::WarmUp);
         }
+        if self.style.repeats
+            && let Some((first_ns, _)) = self.moments.first()
+        {
+            last_ns = Some(first_ns.saturating_sub(REPETITION_PAUSE_NS_MAX));
+        }
         if self.moments.is_empty() {
             self.lines.push(format!("wait {}", format_time_ms(CALM_MS)));
         }
@@ -132,12 +146,16 @@ impl Draft<'_> {
                 Moment::Heal(index) => self.heal(index),
                 Moment::Fault(index) => {
                     self.fault(index);
+                    last_ns = Some(self.now_ns());
                     if matches!(self.records.faults[index].fault, Fault::Rounds(_)) {
                         last_ns = None;
                     }
                 }
             }
             self.position += 1;
+        }
+        if self.style.repeats && !self.moments.is_empty() {
+            self.repeat_after_first_line();
         }
         // The end of a scenario heals and waits by itself.
         while self.lines.pop_if(|it| it.starts_with("heal") || it == "wait for requests").is_some()
@@ -146,11 +164,22 @@ impl Draft<'_> {
         Some(())
     }
 
-    fn pause(&mut self, gap_ns: u64) {
-        let gap_ms = (gap_ns / NS_PER_MS).min(self.records.pause_ms_max);
-        if gap_ms >= PAUSE_MS_MIN {
-            self.lines.push(format!("wait {}", format_time_ms(gap_ms.next_multiple_of(100))));
+    fn repeat_after_first_line(&mut self) {
+        let cycle = self.lines[1..].to_vec();
+        let n_fitting = (READABLE_STEPS_MAX - 1) / cycle.len().max(1);
+        for _ in 1..n_fitting.min(REPETITIONS_MAX) {
+            self.lines.extend_from_slice(&cycle);
         }
+    }
+
+    /// Returns the words for a time of `gap_ns`, unless the steps themselves take that long.
+    fn time_for(&self, gap_ns: u64) -> Option<String> {
+        let gap_ms = (gap_ns / NS_PER_MS).min(self.records.pause_ms_max);
+        (gap_ms >= PAUSE_MS_MIN).then(|| format_time_ms(gap_ms.next_multiple_of(100)))
+    }
+
+    fn pause(&mut self, gap_ns: u64) {
+        self.lines.extend(self.time_for(gap_ns).map(|time| format!("wait {time}")));
     }
 
     fn now_ns(&self) -> u64 {
@@ -221,9 +250,13 @@ impl Draft<'_> {
             self.moments.get(self.position + 1).is_some_and(|it| it.1 == Moment::Heal(index));
         let is_restart =
             is_healed_next && !self.style.has_pauses && matches!(recorded.fault, Fault::Kill(_));
-        for FaultPhrase { mut verb, targets, peers, settings } in
-            fault_phrases(recorded, &self.records.nodes)
-        {
+        let phrases = fault_phrases(recorded, &self.records.nodes);
+        let mut duration = None;
+        if is_healed_next && self.style.has_pauses && phrases.len() == 1 {
+            let lasted_ns = recorded.ended_ns.saturating_sub(recorded.began_ns);
+            duration = self.time_for(lasted_ns.max(PAUSE_MS_MIN * NS_PER_MS));
+        }
+        for FaultPhrase { mut verb, targets, peers, settings } in phrases {
             if is_restart {
                 verb = verb.replacen("kill", "restart", 1);
             }
@@ -234,9 +267,12 @@ impl Draft<'_> {
                 let peers = if is_rest { "others".into() } else { self.words_for(&peers, false) };
                 line += &format!(" {preposition} {peers}");
             }
+            if let Some(time) = &duration {
+                line += &format!(" for {time}");
+            }
             self.lines.push(line + &settings);
         }
-        if is_restart {
+        if is_restart || duration.is_some() {
             self.position += 1;
         } else if self.moments.contains(&(recorded.ended_ns, Moment::Heal(index))) {
             self.active.push(index);

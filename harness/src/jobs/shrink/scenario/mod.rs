@@ -5,7 +5,7 @@
 //! records those of them that a scenario repeats
 //! text    the words for one of them
 //! draft   their order, the names of their nodes, and the waits between them
-//! cuts    a scenario without one of its steps
+//! cuts    a scenario without some of its steps
 //! ```
 
 mod cuts;
@@ -18,8 +18,9 @@ use std::fs::File;
 
 use squall_checker::history::History;
 
-pub(super) use self::cuts::without_step;
+pub(super) use self::cuts::without_steps;
 use self::draft::DraftStyle;
+pub(super) use self::draft::READABLE_STEPS_MAX;
 use self::records::RunRecords;
 use crate::plan::RunPlan;
 use crate::plan::options::overrides::{ReplayOverrides, describe_changed_settings};
@@ -78,14 +79,16 @@ fn drafts(plan: &RunPlan, history: &History, example: &RunDirectory) -> Vec<Vec<
         has_workload: false,
         // Words for nodes would need their roles and groups.
         has_fixed_nodes: plan.system.has_roles(),
+        repeats: false,
     };
     let paused = DraftStyle { has_pauses: true, ..requests };
     let has_workload = plan.system.has_client();
-    let workload = DraftStyle { has_requests: false, has_workload, ..paused };
+    let workload =
+        DraftStyle { has_requests: false, has_workload, repeats: has_workload, ..paused };
     let mut styles = vec![
         requests,
-        paused,
         workload,
+        paused,
         DraftStyle { has_workload, ..paused },
         DraftStyle { has_fixed_nodes: true, ..paused },
         DraftStyle { has_fixed_nodes: true, ..workload },
