@@ -53,15 +53,6 @@ pub fn contains_read(result_json: &str) -> bool {
     parse_known_micro_ops(result_json).unwrap_or_default().iter().any(is_read)
 }
 
-/// Returns the keys that a transaction reads if `want_reads` is true, or else the keys that it
-/// changes.
-pub fn keys_read_or_written(txn_json: &str, want_reads: bool) -> Vec<String> {
-    let parts = parse_known_micro_ops(txn_json).unwrap_or_default().into_iter();
-    let wanted = parts
-        .filter(|[f, ..]| (MicroOpKind::from_json(f) == Some(MicroOpKind::Read)) == want_reads);
-    wanted.map(|[_, key, _]| key.trim_matches('"').to_owned()).collect()
-}
-
 /// Parses a transaction into `[f key value]` triples of JSON text. Returns `None` for a value of
 /// another shape, or if a function is unknown.
 pub fn parse_known_micro_ops(json: &str) -> Option<Vec<[&str; 3]>> {

@@ -37,8 +37,10 @@ pub fn parse_transactions(
         }
         for [function, key, _] in ops {
             match MicroOpKind::from_json(function) {
-                Some(MicroOpKind::Write) => drop(written.insert(key.to_owned())),
-                Some(MicroOpKind::Read | MicroOpKind::Append) => {}
+                Some(MicroOpKind::Write) if !written.contains(key) => {
+                    written.insert(key.to_owned());
+                }
+                Some(MicroOpKind::Read | MicroOpKind::Write | MicroOpKind::Append) => {}
                 _ => is_basic = false,
             }
         }

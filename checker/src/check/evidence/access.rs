@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use crate::history::History;
 use crate::history::mark::{ConcurrentWorkload, ObjectKind, WorkloadSettings};
-use crate::history::micro_operations::{SQL_FUNCTION, keys_read_or_written};
+use crate::history::micro_operations::{MicroOpKind, SQL_FUNCTION, parse_known_micro_ops};
 use crate::history::operation::{OpFunction, Operation};
 use crate::model::ModelChoice;
 
@@ -76,12 +76,10 @@ fn classify_access<'a>(
     let changes = || ReadWriteSet { changes: object(), reads: Vec::new() };
     let reads = || ReadWriteSet { changes: Vec::new(), reads: object() };
     match (kind, history.function(operation)) {
-        (_, "txn") => {
-            let micro_ops = history.value(operation.argument);
-            let keys =
-                |read| keys_read_or_written(&micro_ops, read).into_iter().map(Cow::Owned).collect();
-            ReadWriteSet { changes: keys(false), reads: keys(true) }
-        }
+        (_, "txn") => match history.value(operation.argument) {
+            Cow::Borrowed(json) => access_of_transaction(json, Cow::Borrowed),
+            Cow::Owned(json) => access_of_transaction(&json, |key| key.to_owned().into()),
+        },
         // Only a final read selects all rows of its group.
         (_, SQL_FUNCTION) => match &*history.value(operation.argument) {
             statements if statements.contains("\"w\":") => changes(),
@@ -94,6 +92,22 @@ fn classify_access<'a>(
         _ if operation.f == OpFunction::Read => reads(),
         _ => changes(),
     }
+}
+
+/// `keep` gives a key of `json` the lifetime of the result.
+fn access_of_transaction<'a, 'j>(
+    json: &'j str,
+    keep: impl Fn(&'j str) -> Cow<'a, str>,
+) -> ReadWriteSet<'a> {
+    let mut access = ReadWriteSet::default();
+    for [f, key, _] in parse_known_micro_ops(json).unwrap_or_default() {
+        let key = keep(key.trim_matches('"'));
+        match MicroOpKind::from_json(f) {
+            Some(MicroOpKind::Read) => access.reads.push(key),
+            _ => access.changes.push(key),
+        }
+    }
+    access
 }
 
 /// The workloads of a history, with a mapping from operations to workloads.
