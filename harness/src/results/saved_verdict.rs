@@ -167,6 +167,12 @@ impl SavedVerdict {
         self.cause.suspects.likely_fault.as_ref()?["id"].as_u64()
     }
 
+    /// Returns the number of the likely cause, or else of the candidate that fits best.
+    pub(crate) fn best_suspect_id(&self) -> Option<u64> {
+        let first_candidate = || self.cause.suspects.candidate_faults.as_ref()?[0]["id"].as_u64();
+        self.likely_fault_id().or_else(first_candidate)
+    }
+
     pub(crate) fn has_begun_before_faults(&self) -> bool {
         self.cause.fault.is_some() && self.cause.suspects.is_empty()
             || self.lost_without_fault() > 0

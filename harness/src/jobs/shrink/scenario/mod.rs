@@ -12,6 +12,8 @@ mod cuts;
 mod draft;
 mod events;
 mod records;
+#[cfg(test)]
+mod tests;
 mod text;
 
 use std::fs::File;
@@ -94,7 +96,7 @@ fn drafts(plan: &RunPlan, history: &History, example: &RunDirectory) -> Vec<Vec<
         DraftStyle { has_fixed_nodes: true, ..workload },
     ];
     styles.retain(|style| !style.has_requests || records.has_requests());
-    let suspect = SavedVerdict::from_run_dir(example).and_then(|it| it.likely_fault_id());
+    let suspect = SavedVerdict::from_run_dir(example).and_then(|it| it.best_suspect_id());
     let mut drafts = Vec::new();
     for records in records.around(suspect).iter().chain([&records]) {
         for lines in styles.iter().filter_map(|style| records.draft(*style)) {

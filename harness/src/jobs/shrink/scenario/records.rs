@@ -32,6 +32,8 @@ pub(super) struct RunRecords<'a> {
     pub(super) nodes: Vec<String>,
     pub(super) faults: Vec<RecordedFault>,
     pub(super) requests: Vec<CitedRequest>,
+    /// When the counterexample was complete, which may be in the final reads.
+    proved_ns: u64,
     pub(super) pause_ms_max: u64,
 }
 
@@ -43,6 +45,7 @@ impl<'a> RunRecords<'a> {
     ) -> Option<Self> {
         let faults = recorded_faults(history)?;
         let mut requests = recorded_requests(counterexample);
+        let proved_ns = requests.last().map_or(u64::MAX, |it| it.ended_ns.unwrap_or(it.began_ns));
         // Every scenario ends with the final reads.
         let final_ns = history.timeline().phase_began_ns(RunPhase::Final).unwrap_or(u64::MAX);
         requests.retain(|it| it.began_ns < final_ns);
@@ -61,14 +64,21 @@ impl<'a> RunRecords<'a> {
             requests.insert(0, write);
         }
         let nodes = node_names(plan.system.nodes());
-        Some(RunRecords { plan, history, nodes, faults, requests, pause_ms_max: PAUSE_MS_MAX })
+        Some(RunRecords {
+            plan,
+            history,
+            nodes,
+            faults,
+            requests,
+            proved_ns,
+            pause_ms_max: PAUSE_MS_MAX,
+        })
     }
 
     /// Keeps only the fault with the id `suspect`, and those that were active along with it. Without a
     /// suspect, it takes the last fault before the last request. Returns `None` if none is left out.
     pub(super) fn around(&self, suspect: Option<u64>) -> Option<Self> {
-        let proved_ns =
-            self.requests.last().map_or(u64::MAX, |it| it.ended_ns.unwrap_or(it.began_ns));
+        let proved_ns = self.proved_ns;
         let named = self.faults.iter().find(|it| Some(it.id) == suspect);
         let suspect = named.or(self.faults.iter().rfind(|it| it.began_ns <= proved_ns))?;
         let is_brief =
