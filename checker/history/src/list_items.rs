@@ -20,6 +20,13 @@ impl<'a> ListItems<'a> {
         Some(ListItems { rest: inside.trim_ascii() })
     }
 
+    /// Returns the items after `position`, at which `json` has its opening bracket, or the comma or the
+    /// bracket that follows an item.
+    #[inline]
+    pub fn after(json: &'a str, position: usize) -> Option<ListItems<'a>> {
+        json.starts_with('[').then_some(ListItems { rest: json.get(position + 1..)? })
+    }
+
     pub(crate) fn is_at_end(&self) -> bool {
         matches!(self.rest.as_bytes().first(), None | Some(b']' | b'}'))
     }
@@ -61,7 +68,10 @@ fn first_item_len(bytes: &[u8]) -> usize {
     while let Some(&byte) = bytes.get(position) {
         match byte {
             b',' | b']' | b'}' if depth == 0 => return position,
-            b'[' | b'{' => depth += 1,
+            b'[' | b'{' => {
+                depth += 1;
+                position += skippable_len(&bytes[position + 1..]);
+            }
             b']' | b'}' => depth -= 1,
             b'"' => match json_string_len(&bytes[position..]) {
                 Some(length) => position += length - 1,
@@ -74,6 +84,17 @@ fn first_item_len(bytes: &[u8]) -> usize {
     bytes.len()
 }
 
+/// Returns the length of the whole blocks of integers and commas with which `bytes` begin. Reads of
+/// lists make up most of a history's bytes, and the compiler tests a block with a few instructions.
+#[inline]
+fn skippable_len(bytes: &[u8]) -> usize {
+    const BLOCK_BYTES: usize = 16;
+    let is_plain = |byte: &u8| matches!(byte, b' ' | b','..=b'9');
+    let blocks = bytes.as_chunks::<BLOCK_BYTES>().0.iter();
+    let plain = blocks.take_while(|block| block.iter().fold(true, |all, it| all & is_plain(it)));
+    plain.count() * BLOCK_BYTES
+}
+
 #[cfg(test)]
 mod tests {
     use rand::{RngExt, SeedableRng};
@@ -84,13 +105,14 @@ mod tests {
 
     #[test]
     fn valid_lists_are_split_as_serde_splits_them_and_no_text_panics() {
-        const PIECES: [&str; 14] = [
+        const PIECES: [&str; 15] = [
             "[",
             "]",
             ",",
             ",",
             "1",
             "-20",
+            "[-20,1, 300000,4000000,50000000,6,7,8,9]",
             " ",
             "null",
             "[]",
@@ -103,7 +125,7 @@ mod tests {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
         let mut n_with_several_items = 0;
         for _ in 0..50_000 {
-            let pieces = (0..rng.random_range(0..7)).map(|_| PIECES[rng.random_range(0..14)]);
+            let pieces = (0..rng.random_range(0..7)).map(|_| PIECES[rng.random_range(0..15)]);
             let json = format!("[{}]", String::from_iter(pieces));
             let items = Vec::from_iter(ListItems::new(&json).unwrap());
             if let Ok(expected) = serde_json::from_str::<Vec<&RawValue>>(&json) {

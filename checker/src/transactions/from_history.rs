@@ -4,10 +4,10 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::ambiguous;
 use super::data::{
-    Outcome, TxnCompletion, TxnHistory, TxnHistoryBuilder, TxnHistoryError, TxnReadResult,
+    Outcome, TxnCompletion, TxnHistory, TxnHistoryBuilder, TxnHistoryError, TxnKey, TxnReadResult,
 };
+use super::list_reads::LatestListRead;
 use crate::history::History;
-use crate::history::list_items::ListItems;
 use crate::history::micro_operations::{MicroOpKind, parse_micro_ops, write_value_differs};
 use crate::history::operation::Operation;
 use crate::history::values::ValueId;
@@ -49,6 +49,7 @@ pub fn parse_transactions(
     if !is_basic {
         return ambiguous::parse_txn_history(history, builder, &written);
     }
+    let mut lists: FxHashMap<TxnKey, LatestListRead> = FxHashMap::default();
     for operation in in_completion_order(history) {
         let is_ok = operation.outcome == Outcome::Ok;
         for [function, name, text] in parse_micro_ops(&history.value(micro_op_list_id(operation)))?
@@ -66,8 +67,9 @@ pub fn parse_transactions(
                 _ if !is_ok => {}
                 _ if text == "null" => builder.read(key, TxnReadResult::Nothing),
                 _ if text.starts_with('[') && !written.contains(name) => {
-                    let items = Vec::from_iter(ListItems::new(text)?.map(|it| builder.value(it)));
-                    builder.read(key, TxnReadResult::List(&items));
+                    let items =
+                        lists.entry(key).or_default().parse(text, |it| builder.value(it))?;
+                    builder.read(key, TxnReadResult::List(items));
                 }
                 _ => {
                     let value = builder.value(text);

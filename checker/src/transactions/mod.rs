@@ -51,6 +51,7 @@ mod interned;
 mod interpret;
 mod json_lines;
 pub mod levels;
+mod list_reads;
 pub mod online;
 mod precedence;
 mod proof;

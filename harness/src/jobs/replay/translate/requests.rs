@@ -189,12 +189,15 @@ fn infer_workload(history: &History, requests: &[RecordedRequest<'_>]) -> Script
 fn read_steps(history: &History, operation: &Operation) -> Option<Vec<RecordedStep>> {
     let parse = |id: ValueId| {
         let text = history.display_value(id);
-        codec::from_json(&text).unwrap_or_else(|_| Value::from(text))
+        serde_json::from_str(&text).unwrap_or_else(|_| Value::from(text))
     };
-    let argument: Value = parse(operation.argument);
-    let result = operation.observed().map(parse).unwrap_or_default();
+    let result: Value = operation.observed().map(parse).unwrap_or_default();
     // Only the result of a transaction has the values of its reads.
-    if let Some(steps) = read_transaction(&result).or_else(|| read_transaction(&argument)) {
+    if let Some(steps) = read_transaction(&result) {
+        return Some(steps);
+    }
+    let argument = parse(operation.argument);
+    if let Some(steps) = read_transaction(&argument) {
         return Some(steps);
     }
     let key = history.key(operation).unwrap_or(ONLY_KEY);
