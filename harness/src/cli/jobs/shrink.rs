@@ -190,7 +190,7 @@ pub(in crate::cli) fn run_shrink(args: &ShrinkArgs) -> Result<u8> {
         jobs: if args.live { 1 } else { args.jobs.map_or(n_cpus, u32::from) },
     };
     let result = shrink::shrink_run(&options)?;
-    let mut code = if result.state.before.hits > 0 { exit::INVALID } else { exit::UNKNOWN };
+    let mut code = if result.state.has_recurred() { exit::INVALID } else { exit::UNKNOWN };
     if let Some(stop) = &result.stop {
         code = stop.limit_exit_code(code)?;
     }

@@ -21,6 +21,13 @@ pub(crate) fn render_text(outcome: &ShrinkResult, dir: &Path) -> String {
     let mut lines = Vec::new();
     let (verdict, headline) = if let Some(JobStop::Guess { message, .. }) = &outcome.stop {
         (Verdict::Unknown, message.clone())
+    } else if let (0, Some(scenario)) = (state.before.hits, &state.scenario) {
+        lines.push(state.target().key.to_string());
+        lines.extend(scenario_lines(outcome, scenario));
+        (
+            Verdict::Invalid,
+            "reproduced by a scenario, but not by a run of the whole plan".to_owned(),
+        )
     } else if state.before.runs == 0 && outcome.has_conclusive_run {
         lines.push("no run with all its faults was conclusive; try a longer `--budget`".into());
         (Verdict::Unknown, "the violation did not reproduce".to_owned())
@@ -165,4 +172,32 @@ pub(crate) fn describe_fault(injection: &FaultInjection) -> String {
     // Other steps refer to this one by its id.
     let id = injection.episode.as_ref().map(|_| format!("fault {}: ", injection.id));
     format!("{}{kind}{on} {start} {end}{when}", id.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::jobs::shrink::store::{ReproductionRate, ShrinkState};
+    use crate::plan::options::plan::plan_from_args;
+
+    #[test]
+    fn a_scenario_is_reported_although_no_whole_run_has_finished() {
+        let mut state = ShrinkState::default();
+        let rate = ReproductionRate { hits: 4, runs: 4 };
+        state.scenario = Some(FoundScenario { lines: vec!["kill all".into()], rate, run: None });
+        let result = ShrinkResult {
+            plan: plan_from_args(&["raft".into(), "--seed=1".into()]).unwrap(),
+            state,
+            file: "plan.toml".into(),
+            scenario_file: "scenario.txt".into(),
+            example: None,
+            run_args: Vec::new(),
+            simulated: false,
+            has_conclusive_run: true,
+            stop: Some(JobStop::OutOfTime),
+            elapsed: std::time::Duration::ZERO,
+        };
+        let text = render_text(&result, Path::new("shrunk"));
+        assert!(text.starts_with("INVALID") && text.contains("kill all"), "{text}");
+    }
 }

@@ -134,6 +134,11 @@ pub(crate) fn read_target(shrink_dir: &Path) -> Option<TargetFailure> {
 }
 
 impl ShrinkState {
+    /// Returns whether the original plan or a scenario has reproduced the violation.
+    pub(crate) fn has_recurred(&self) -> bool {
+        self.before.hits > 0 || self.scenario.is_some()
+    }
+
     pub(crate) fn target(&self) -> TargetFailure {
         let key = self.wanted.with_symptom(self.symptom.clone().unwrap_or_default());
         TargetFailure { key, is_named: self.is_named || self.symptom.is_some() }
@@ -177,7 +182,7 @@ impl ShrinkStore {
                 "choose another directory with `--to DIR`",
             ));
         }
-        if saved.before.hits > 0 && saved.symptom != store.state.symptom {
+        if saved.has_recurred() && saved.symptom != store.state.symptom {
             let dir = root.display();
             return Err(usage(
                 format!("{dir} already contains the shrinking results for a different symptom"),

@@ -201,6 +201,8 @@ impl ShrinkSession<'_> {
             let Some(attempts) = self.reproducer.run_concurrently(&plan, jobs)? else { break };
             self.store.state.runs += jobs;
             self.runs += jobs;
+            self.has_conclusive_run |=
+                attempts.iter().any(|it| it.outcome != AttemptOutcome::Inconclusive);
             rate.runs += jobs;
             rate.hits +=
                 attempts.iter().filter(|it| it.outcome == AttemptOutcome::Hit).count() as u32;
