@@ -46,7 +46,12 @@ pub(crate) fn render_text(outcome: &ShrinkResult, dir: &Path) -> String {
             "minimized to"
         };
         lines.extend(result_lines(outcome));
-        (Verdict::Invalid, format!("{result} {}", describe_size(plan)))
+        let mut headline = format!("{result} {}", describe_size(plan));
+        if let Some(scenario) = &state.scenario {
+            let steps = plural(scenario.lines.len() as u64, "step");
+            headline += &format!("; a scenario of {steps} also reproduces it");
+        }
+        (Verdict::Invalid, headline)
     };
     for (group, other) in &state.others {
         let at = other.folder.as_ref().map(|name| format!(", {}", dir.join(name).display()));
@@ -132,7 +137,10 @@ fn scenario_lines(outcome: &ShrinkResult, scenario: &FoundScenario) -> Vec<Strin
     // The lower end of the interval gives the gate enough runs even if these were lucky.
     let (lowest, _) = wilson_interval(rate.hits, rate.runs);
     check.insert("rate".into(), ((lowest * 100.0).floor().max(1.0) / 100.0).into());
-    lines.push("to keep it as a regression test, add this check to a gate file:".into());
+    lines.push(
+        "to keep it as a regression test, add this check to a gate file, below `squall_gate = 1`:"
+            .into(),
+    );
     lines.push("    [[check]]".into());
     let fields = ["name", "run", "plan", "scenario", "rate"].into_iter();
     lines.extend(fields.filter_map(|field| Some(format!("    {field} = {}", check.get(field)?))));

@@ -249,8 +249,10 @@ impl<'a> RunFaults<'a> {
             && weighed.iter().any(|(_, it)| {
                 is_clock(it) && is_lasting(it) && start_ns(it).0 >= start_ns(first).0
             });
-        let has_rival = self.fits_loosely(first, site)
-            && weighed.iter().any(|(_, it)| site.may_be_lost_to_power_failure(it));
+        let crash = self.crash_behind_older_writes(first, site);
+        let has_rival = crash.is_some()
+            || self.fits_loosely(first, site)
+                && weighed.iter().any(|(_, it)| site.may_be_lost_to_power_failure(it));
         let is_strong = has_suspect && best >= WEIGHT_MIN;
         let is_clear = n_close == 1 && is_strong && is_recent && !is_outlasted && !has_rival;
         let sole = if has_suspect && !is_clear { self.sole_direct_cause(site) } else { None };
@@ -259,7 +261,9 @@ impl<'a> RunFaults<'a> {
         // A list must not omit the cause, so it also has the faults that fit less well.
         let listed = weighed.iter().enumerate().filter(|(rank, (weight, it))| {
             let fits = *rank < CANDIDATES_MAX && weight * MARGIN * MARGIN > best;
-            !is_clear && (fits || is_lasting(it) || site.may_be_lost_to_power_failure(it))
+            let is_rival = site.may_be_lost_to_power_failure(it)
+                || crash.is_some_and(|crash| crash.id == it.id);
+            !is_clear && (fits || is_lasting(it) || is_rival)
         });
         FaultAttribution {
             likely_fault: is_clear.then(|| SuspectFault::new(first)),

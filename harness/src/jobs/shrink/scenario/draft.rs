@@ -344,7 +344,11 @@ impl Draft<'_> {
             .iter()
             .flat_map(|it| fault_phrases(&self.records.faults[*it], &self.records.nodes));
         let hit = Vec::from_iter(phrases.flat_map(|it| it.targets));
+        // A correct store may refuse the request that revealed the violation, as long as a fault lasts.
+        let is_last =
+            self.moments[self.position + 1..].iter().all(|it| !matches!(it.1, Moment::Request(_)));
         has_had_fault
+            && (!is_last || self.active.is_empty())
             && 2 * hit.len() < self.records.nodes.len()
             && node.is_none_or(|it| !hit.contains(it))
     }

@@ -75,6 +75,28 @@ impl<'a> RunFaults<'a> {
         })
     }
 
+    /// Returns the first crash of a writer between `fault` and the read that found the loss, if `fault`
+    /// neither destroyed a node's state nor replaced a leader, and the first write is older. The writes
+    /// may then end at `fault` only because it stopped the store.
+    pub(super) fn crash_behind_older_writes(
+        &self,
+        fault: &InjectionRecord,
+        site: &ViolationSite<'_>,
+    ) -> Option<&'a InjectionRecord> {
+        let began_ns = start_ns(fault).0;
+        let is_harmless = is_cut(fault) || fault.kind == "pause";
+        let has_failover = self.takeovers.iter().any(|it| has_deposed(fault, it));
+        let is_older = site.written_ns.saturating_add(LAG_NS) < began_ns;
+        if !site.is_loss || !is_harmless || has_failover || !is_older {
+            return None;
+        }
+        self.begun_by(site.found_ns).find(|crash| {
+            is_crash(crash)
+                && start_ns(crash).0 > began_ns
+                && site.nodes.iter().any(|node| is_on_node(crash, node))
+        })
+    }
+
     /// Returns the only fault that hit the nodes of a loss while the writes were at risk, if it cut off
     /// their node when they were sent, or crashed the nodes that had them or later lacked them.
     pub(super) fn sole_direct_cause(

@@ -395,3 +395,18 @@ fn a_loss_on_disk_is_quoted_with_its_time_and_only_for_a_suspected_power_failure
     assert_eq!(terminal(150_000_000), None);
     assert!(terminal(3_550_000_000).unwrap().starts_with("power failure at 3.550 s: n1 lost"));
 }
+
+#[test]
+fn a_partition_that_only_stopped_the_writes_is_not_singled_out_beside_a_later_crash() {
+    let adds = String::from_iter((2..20).map(|it| format!("n1 add {it}; ")));
+    let rows = format!(
+        "n1 add 1; {adds} +partition n1; {} -partition n1; {} +kill n1; -kill n1; final; n1 read [1]; end",
+        idle(40),
+        idle(8)
+    );
+    let (likely, candidates) = suspects("set", &rows);
+    assert!(
+        likely == Some(1) || likely.is_none() && candidates.contains(&1),
+        "{likely:?} {candidates:?}"
+    );
+}
