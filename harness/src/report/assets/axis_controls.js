@@ -19,8 +19,9 @@ const move = (part) => go(...[view.from, view.to].map((at) => at + (view.to - vi
 const zoom = (factor, middle = (view.from + view.to) / 2) => (
   go(middle - (middle - view.from) * factor, middle + (view.to - middle) * factor));
 const did = (i) => (ops.told?.[i] || axis.functions[Math.floor(ops.kind[i] / 6)]);
+const delay = (i) => (ops.outcome[i] > 1 ? '' : ` after about ${lasted(took(i))}`);
 const describe = (i) => `operation ${ops.number[i]}: ${did(i)}, ${OUTCOMES[ops.outcome[i]]
-} after about ${lasted(took(i))}, invoked at ${seconds(ops.at[i], 6)}`;
+}${delay(i)}, invoked at ${seconds(ops.at[i], 6)}`;
 function pick(i) {
   picked = i;
   const command = `${axis.show} --op ${ops.number[i]}`;

@@ -278,7 +278,13 @@ fn violation_time_ranges(
     conflicts: &[Option<ConflictingOperations<'_>>],
 ) -> Vec<ViolationInterval> {
     let from_witnesses = violations.iter().zip(conflicts).filter_map(|(violation, conflict)| {
-        let conflict = conflict.as_ref()?;
+        let Some(conflict) = conflict else {
+            // The verdict's counterexample needs a marker even if no single operation is to blame.
+            violation.witness.as_ref().filter(|it| result.witness.as_ref() == Some(it))?;
+            let (from_ns, to_ns) = violation_span_ns(result)?;
+            let label = violation.object.clone();
+            return Some(ViolationInterval { from_ns, to_ns, label, operation_index: None });
+        };
         let line = conflict.impossible.invoke_line();
         Some(ViolationInterval {
             from_ns: conflict.span_ns.0,
