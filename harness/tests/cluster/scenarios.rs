@@ -225,6 +225,21 @@ fn a_program_gets_an_answer_to_each_step_and_its_run_can_be_replayed() {
 }
 
 #[test]
+#[ignore = "slow: runs real clusters"]
+fn each_pass_starts_healed_and_with_empty_keys() {
+    let Some(squall) = sandbox_or_skip() else { return };
+    let steps = format!(
+        "write kept 7 expect ok\nrepeat 3 times\nwait for read x expect nothing\n\
+         wait for read kept expect 7\n{STALE_READ}kill follower\n"
+    );
+    let output = run(&squall, "raft --nodes 3", &steps, 0);
+    assert!(output.contains("3 partitions") && output.contains("3 kills"), "{output}");
+    let output =
+        run(&squall, "raft --nodes 3 --read-mode local", &format!("repeat 3\n{STALE_READ}"), 1);
+    assert!(output.contains("× returned 1 at n"), "{output}");
+}
+
+#[test]
 #[ignore = "slow: shrinks a real run"]
 fn shrink_ends_with_a_scenario_and_a_check_that_keeps_it() {
     let Some(squall) = sandbox_or_skip() else { return };

@@ -181,7 +181,7 @@ impl RunPlan {
         }
     }
 
-    /// Parses the lines of the plan's scenario.
+    /// Parses the lines of the plan's scenario. Each pass of a `repeat` has steps of its own.
     ///
     /// # Errors
     /// The first mistake, with its line.
@@ -192,12 +192,15 @@ impl RunPlan {
         }
         let mut parser = StepParser::new(self);
         parser.keys.look_ahead(lines);
-        let mut steps = Vec::new();
-        for (line, text) in (1..).zip(lines) {
-            let text = without_comment(text);
-            if !text.is_empty() {
-                let step = parser.parse(text).map_err(|why| format!("line {line}: {why}"))?;
-                steps.push(NumberedStep { line, text: text.to_owned(), step });
+        let texts = (1..).zip(lines).map(|(line, text)| (line, without_comment(text)));
+        let texts = Vec::from_iter(texts.filter(|(_, text)| !text.is_empty()));
+        let mut steps = parse_lines(&mut parser, &texts)?;
+        for (position, repeat) in steps.iter().enumerate() {
+            if let Step::Repeat { times } = repeat.step {
+                let repeat = repeat.clone();
+                let body = &texts[position + 1..];
+                steps.extend(later_passes(&mut parser, &repeat, times, body)?);
+                break;
             }
         }
         Ok(steps)
@@ -258,6 +261,43 @@ impl RunPlan {
         };
         steps.iter().map(|it| limit_ms(&it.step)).fold(0, u64::saturating_add)
     }
+}
+
+fn parse_lines(
+    parser: &mut StepParser<'_>,
+    texts: &[(u32, &str)],
+) -> Result<Vec<NumberedStep>, String> {
+    let mut steps = Vec::new();
+    for &(line, text) in texts {
+        let step = parser.parse(text).map_err(|why| format!("line {line}: {why}"))?;
+        steps.push(NumberedStep { line, text: text.to_owned(), step });
+    }
+    Ok(steps)
+}
+
+/// Returns the steps of all passes through `body` but the first. Each pass begins with `repeat`.
+fn later_passes(
+    parser: &mut StepParser<'_>,
+    repeat: &NumberedStep,
+    times: u32,
+    body: &[(u32, &str)],
+) -> Result<Vec<NumberedStep>, String> {
+    let line = repeat.line;
+    if body.iter().all(|(_, text)| *text == "end") {
+        return Err(format!("line {line}: `repeat` covers the steps after it; move it up"));
+    }
+    if body.len() * times as usize > LINES_MAX {
+        return Err(format!("line {line}: the passes may have at most {LINES_MAX} steps in all"));
+    }
+    let mut steps = Vec::new();
+    for _ in 1..times {
+        parser.begin_next_pass();
+        steps.push(repeat.clone());
+        steps.extend(
+            parse_lines(parser, body).map_err(|why| format!("{why} (in the second pass)"))?,
+        );
+    }
+    Ok(steps)
 }
 
 impl Step {

@@ -15,8 +15,13 @@ use crate::support::spelling::{did_you_mean, near_miss, suggest_or_list, synonym
 pub(crate) const STEP_BYTES_MAX: usize = 1_000;
 
 /// The first words of the steps that are neither requests nor kinds of faults.
-const VERBS: [&str; 10] =
-    ["begin", "cut", "end", "heal", "isolate", "restart", "resume", "start", "stop", "wait"];
+const VERBS: [&str; 11] = [
+    "begin", "cut", "end", "heal", "isolate", "repeat", "restart", "resume", "start", "stop",
+    "wait",
+];
+
+/// Maximum number of passes of `repeat`.
+const PASSES_MAX: u32 = 1_000;
 
 /// The words that join the parts of a step, and so cannot be names.
 pub(super) const KEYWORDS: [&str; 13] = [
@@ -43,6 +48,14 @@ pub(crate) struct StepParser<'a> {
     pub(super) fault_kinds: BTreeSet<&'static str>,
     has_workload: bool,
     has_ended: bool,
+    /// What each pass starts from, once there has been a `repeat`.
+    before_pass: Option<PassStart>,
+}
+
+#[derive(Clone)]
+struct PassStart {
+    names: BTreeMap<String, NameKind>,
+    has_workload: bool,
 }
 
 impl<'a> StepParser<'a> {
@@ -56,6 +69,17 @@ impl<'a> StepParser<'a> {
             fault_kinds: BTreeSet::new(),
             has_workload: false,
             has_ended: false,
+            before_pass: None,
+        }
+    }
+
+    /// Prepares for parsing the steps after `repeat` once more.
+    pub(super) fn begin_next_pass(&mut self) {
+        if let Some(PassStart { names, has_workload }) = self.before_pass.clone() {
+            self.names = names;
+            self.has_workload = has_workload;
+            self.has_ended = false;
+            self.keys.begin_next_pass();
         }
     }
 
@@ -94,6 +118,7 @@ impl<'a> StepParser<'a> {
             _ if fault_info(verb).is_ok() => Step::Fault(self.fault(verb, words)?),
             "isolate" | "cut" => Step::Fault(self.fault(verb, words)?),
             "restart" => Step::Restart(self.fault(verb, words)?),
+            "repeat" => self.repeat(words)?,
             "start" => self.heal_nodes(words, &["kill", "power", "torn", "wipe"], "`kill`")?,
             "resume" => self.heal_nodes(words, &["pause"], "`pause`")?,
             "stop" => {
@@ -116,6 +141,7 @@ impl<'a> StepParser<'a> {
             "put" | "set" => Some("write"),
             "sleep" | "await" => Some("wait"),
             "reconnect" | "recover" => Some("heal"),
+            "loop" => Some("repeat"),
             "disconnect" => Some("isolate"),
             "assert" | "expect" => Some("read KEY expect VALUE"),
             _ => synonym_or_near_miss(verb, &known),
@@ -123,6 +149,26 @@ impl<'a> StepParser<'a> {
         let advice = "; a step begins with a request such as `write`, a fault such as `kill`, \
                       `heal` or `wait` (see docs/scenarios.md)";
         format!("unknown step `{verb}`{}", meant.map_or(advice.to_owned(), did_you_mean))
+    }
+
+    fn repeat(&mut self, words: &mut Words<'_>) -> Result<Step, String> {
+        if self.plan.reads_steps_from_input() {
+            return Err("only a file can have `repeat`; send the steps again instead".into());
+        }
+        if self.before_pass.is_some() {
+            return Err("an earlier `repeat` covers all later steps; remove one of them".into());
+        }
+        let times = u32::try_from(words.integer("the number of times")?).unwrap_or(0);
+        if !(1..=PASSES_MAX).contains(&times) {
+            return Err(format!("the number of times must be between 1 and {PASSES_MAX}"));
+        }
+        if !words.skip("times") {
+            words.skip("time");
+        }
+        let names = self.names.clone();
+        self.before_pass = Some(PassStart { names, has_workload: self.has_workload });
+        self.keys.begin_first_pass();
+        Ok(Step::Repeat { times })
     }
 
     fn switch_workload(&mut self, is_on: bool) -> Result<Step, String> {

@@ -36,7 +36,7 @@ pub(super) const REQUEST_VERBS: [&str; 13] = [
 const READABLE: [&str; 5] = ["register", "rw-register", "list-append", "set", "counter"];
 
 /// The workloads' own keys all have a digit. Such a key of a scenario gets this prefix.
-const OWN_KEY_PREFIX: &str = "step-";
+const OWN_KEY_PREFIX: &str = "step";
 
 const KEY_BYTES_MAX: usize = 32;
 
@@ -49,6 +49,8 @@ struct KeyAccessStep {
     verb: &'static str,
     key: String,
     argument: OperationArgument,
+    /// The pass of `repeat` that has this key to itself, from the second on.
+    pass: Option<u32>,
 }
 
 /// What the steps so far have done with their keys.
@@ -60,6 +62,10 @@ pub(super) struct KeyUses {
     in_transactions: BTreeSet<String>,
     /// The values by which the checker tells the writes of a key apart.
     unique_values: BTreeSet<(String, i64)>,
+    /// The keys of the steps before `repeat`, which all passes share.
+    shared: BTreeSet<String>,
+    /// The number of the current pass, or 0 before `repeat`.
+    pass: u32,
 }
 
 fn read_value(words: &mut Words<'_>) -> Result<i64, String> {
@@ -97,7 +103,7 @@ fn read_access(words: &mut Words<'_>, verbs: &[&'static str]) -> Result<KeyAcces
         "cas" => OperationArgument::Pair(Some(read_value(words)?), read_value(words)?),
         _ => OperationArgument::None,
     };
-    Ok(KeyAccessStep { verb, key, argument })
+    Ok(KeyAccessStep { verb, key, argument, pass: None })
 }
 
 fn read_transaction(words: &mut Words<'_>) -> Result<Vec<KeyAccessStep>, String> {
@@ -135,7 +141,11 @@ impl KeyAccessStep {
 
     fn stored_key(&self) -> Arc<str> {
         let has_digit = self.key.contains(|it: char| it.is_ascii_digit());
-        format!("{}{}", if has_digit { OWN_KEY_PREFIX } else { "" }, self.key).into()
+        match self.pass {
+            Some(pass) => format!("{OWN_KEY_PREFIX}{pass}-{}", self.key).into(),
+            None if has_digit => format!("{OWN_KEY_PREFIX}-{}", self.key).into(),
+            None => self.key.as_str().into(),
+        }
     }
 
     fn to_micro_op(&self, workload: &str) -> ClientMicroOp {
@@ -174,6 +184,24 @@ fn to_request(accesses: &[KeyAccessStep], workload: &RunWorkload) -> StoreReques
 }
 
 impl KeyUses {
+    pub(super) fn begin_first_pass(&mut self) {
+        self.pass = 1;
+    }
+
+    pub(super) fn begin_next_pass(&mut self) {
+        self.pass += 1;
+        self.unique_values.retain(|(key, _)| self.shared.contains(key));
+    }
+
+    /// Makes the key of `access` a new one in each pass, unless a step before `repeat` has used it.
+    fn assign_to_pass(&mut self, access: &mut KeyAccessStep) {
+        if self.pass == 0 {
+            self.shared.insert(access.key.clone());
+        } else if self.pass > 1 && !self.shared.contains(&access.key) {
+            access.pass = Some(self.pass);
+        }
+    }
+
     /// Gives each key of `steps` the workload of its most particular use, so that a read may come first.
     pub(super) fn look_ahead(&mut self, steps: &[String]) {
         for step in steps {
@@ -216,6 +244,9 @@ impl StepParser<'_> {
             } else {
                 vec![read_access(words, &REQUEST_VERBS)?]
             };
+            for access in &mut accesses {
+                self.keys.assign_to_pass(access);
+            }
             self.assign_to_workload(&accesses, is_transaction)?
         };
         let mut step = ScenarioRequest {

@@ -21,6 +21,10 @@ pub(crate) enum Step {
     },
     StartWorkload,
     StopWorkload,
+    /// Begins one of the `times` passes through the steps that follow it.
+    Repeat {
+        times: u32,
+    },
     End,
 }
 

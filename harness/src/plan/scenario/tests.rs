@@ -98,6 +98,11 @@ fn a_mistake_gets_its_line_and_a_suggestion() {
         ("raft", "stutter n1 with stopms = 5", "stop_ms"),
         ("raft", "loss n1 by 100%", "loss_ppm"),
         ("raft", "read x\nend\nread x", "line 3: this step follows `end`"),
+        ("raft", "repeat 0 times\nread x", "between 1 and 1000"),
+        ("raft", "read x\nrepeat 3 times", "line 2: `repeat` covers the steps after it"),
+        ("raft", "repeat 2 times\nrepeat 2 times\nread x", "line 2: an earlier `repeat`"),
+        ("raft", "read x\nrepeat 2 times\nappend x 1", "line 3: `x` gets the value 1 twice"),
+        ("raft", &format!("repeat 1000\n{}", "heal\n".repeat(11)), "at most 10000 steps"),
         ("raft", "# nothing", "there is no step"),
         ("raft --workload=register", "append x 1", "add `--workload list-append`"),
         ("quorum --workload=register", "delete x", "`--deletes 20`"),
@@ -108,6 +113,21 @@ fn a_mistake_gets_its_line_and_a_suggestion() {
         let error = plan(options, steps).unwrap_err();
         assert!(error.contains(expected), "{steps}: {error}");
     }
+}
+
+#[test]
+fn each_pass_has_its_own_keys_except_those_from_before() {
+    let steps = "write x 1\nrepeat 2 times\nstart workload\nread x\nappend y 1\nend";
+    let describe = |it: NumberedStep| match it.step {
+        Step::Request(step) => step.request.to_string(),
+        _ => it.text,
+    };
+    let steps = plan("raft", steps).unwrap().scenario_steps().unwrap();
+    assert_eq!(
+        Vec::from_iter(steps.into_iter().map(describe)).join("; "),
+        "write x 1; repeat 2 times; start workload; read x; txn append y 1; end; \
+         repeat 2 times; start workload; read x; txn append step2-y 1; end"
+    );
 }
 
 #[test]

@@ -14,30 +14,47 @@ const STEPS_MAX: usize = 40;
 
 const STEP_CHARS_MAX: usize = 60;
 const NODES_CHARS_MAX: usize = 100;
+const EFFECTS_CHARS_MAX: usize = 400;
 
-/// Returns a row for each step, such as `4  read x at F  returned nothing at n2`.
+/// Returns a row for each line, such as `4  read x at F  returned nothing at n2`.
 pub(in crate::report) fn describe_steps(history: &History) -> Vec<String> {
-    let mut steps: BTreeMap<u32, &StepRecord> = BTreeMap::new();
+    let mut lines: BTreeMap<u32, Vec<&StepRecord>> = BTreeMap::new();
     for (_, step) in recorded_steps(history) {
-        let known = steps.entry(step.line).or_insert(step);
-        // Of the two records of an open request, one has its result.
-        if step.response.is_some() || step.error.is_some() {
-            *known = step;
-        }
+        lines.entry(step.line).or_default().push(step);
     }
-    let n_omitted = steps.len().saturating_sub(STEPS_MAX);
-    let shown = Vec::from_iter(steps.into_values().skip(n_omitted));
-    let text = |step: &StepRecord| printable(&step.step, STEP_CHARS_MAX);
+    let n_omitted = lines.len().saturating_sub(STEPS_MAX);
+    let shown = Vec::from_iter(lines.into_values().skip(n_omitted));
+    let text = |records: &[&StepRecord]| printable(&records[0].step, STEP_CHARS_MAX);
     let width = shown.iter().map(|step| text(step).chars().count()).max().unwrap_or(0);
     let mut rows = Vec::new();
     if n_omitted > 0 {
         rows.push(format!("   … {}", plural(n_omitted as u64, "earlier step")));
     }
-    for step in shown {
-        let row = format!("{:4}  {:width$}  {}", step.line, text(step), describe_effect(step));
+    for records in shown {
+        let (line, effects) = (records[0].line, describe_effects(&records));
+        let row = format!("{line:4}  {:width$}  {effects}", text(&records));
         rows.push(row.trim_end().to_owned());
     }
     rows
+}
+
+/// Describes what one line did. If it was repeated, each effect has its count.
+fn describe_effects(records: &[&StepRecord]) -> String {
+    // Of the two records of an open request, one has its result.
+    let has_response = records.iter().any(|it| it.response.is_some());
+    let is_telling =
+        |it: &&&StepRecord| !has_response || it.response.is_some() || it.error.is_some();
+    let effects = Vec::from_iter(records.iter().filter(is_telling).map(|it| describe_effect(it)));
+    if let [only] = &effects[..] {
+        return only.clone();
+    }
+    let mut counts: BTreeMap<&str, u32> = BTreeMap::new();
+    for effect in effects.iter().filter(|it| !it.is_empty()) {
+        *counts.entry(effect).or_default() += 1;
+    }
+    let counted =
+        Vec::from_iter(counts.iter().map(|(effect, count)| format!("{count} × {effect}")));
+    printable(&counted.join("; "), EFFECTS_CHARS_MAX)
 }
 
 fn describe_effect(step: &StepRecord) -> String {

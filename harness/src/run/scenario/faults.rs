@@ -17,7 +17,7 @@ const BOUT_MS_MAX: u64 = 20_000;
 pub(super) struct ActiveStepFault {
     pub(super) held: HeldFault,
     kind: &'static str,
-    line: u32,
+    pub(super) line: u32,
     /// The nodes by which a later step can mean this fault.
     pub(super) targets: Vec<String>,
 }
@@ -122,7 +122,10 @@ impl ScenarioRun<'_> {
     }
 
     /// Heals the faults that `is_meant` selects, and waits for the nodes that restart.
-    async fn heal_faults(&mut self, is_meant: impl Fn(&ActiveStepFault) -> bool) -> StepResult {
+    pub(super) async fn heal_faults(
+        &mut self,
+        is_meant: impl Fn(&ActiveStepFault) -> bool,
+    ) -> StepResult {
         let mut restarted = Vec::new();
         while let Some(index) = self.faults.iter().position(&is_meant) {
             let ActiveStepFault { held, kind, .. } = self.faults.remove(index);

@@ -62,6 +62,14 @@ struct StepReport {
     ended_requests: Vec<StepRecord>,
 }
 
+#[derive(Clone)]
+struct PassStart {
+    names: BTreeMap<String, Vec<String>>,
+    has_workload: bool,
+    /// The lines before this one are not repeated, and their faults stay.
+    line: u32,
+}
+
 /// A scenario in progress.
 struct ScenarioRun<'a> {
     run: &'a ClusterRun,
@@ -76,6 +84,8 @@ struct ScenarioRun<'a> {
     open_requests: Vec<OpenRequest>,
     faults: Vec<ActiveStepFault>,
     has_workload: bool,
+    /// What each pass of `repeat` starts from, once the first has begun.
+    before_pass: Option<PassStart>,
     /// The step that is being taken.
     report: StepReport,
 }
@@ -93,6 +103,7 @@ impl ClusterRun {
             open_requests: Vec::new(),
             faults: Vec::new(),
             has_workload: false,
+            before_pass: None,
             report: StepReport::default(),
         };
         if self.pool.plan.reads_steps_from_input() {
@@ -184,13 +195,30 @@ impl ScenarioRun<'_> {
                 Ok(())
             }
             Step::StopWorkload => {
-                self.has_workload = false;
-                self.load.activity.load_pause.set_pace(LoadPace::Off);
-                self.load.activity.load_pause.wait_until_idle().await;
+                self.stop_workload().await;
                 Ok(())
             }
+            Step::Repeat { .. } => self.begin_pass().await,
             Step::End => Ok(()),
         }
+    }
+
+    /// Undoes the faults, the names and the switch of the workload that the previous pass has left.
+    async fn begin_pass(&mut self) -> StepResult {
+        let Some(start) = self.before_pass.clone() else {
+            let (names, line) = (self.names.clone(), self.report.record.line);
+            self.before_pass = Some(PassStart { names, has_workload: self.has_workload, line });
+            return Ok(());
+        };
+        self.heal_faults(|fault| fault.line > start.line).await?;
+        self.end_open_requests(None, self.patience()).await?;
+        self.names = start.names;
+        match (self.has_workload, start.has_workload) {
+            (true, false) => self.stop_workload().await,
+            (false, true) => self.start_workload().await,
+            _ => {}
+        }
+        Ok(())
     }
 
     async fn wait_for(&mut self, awaited: Awaited, within: Option<Duration>) -> StepResult {
@@ -222,6 +250,12 @@ impl ScenarioRun<'_> {
         activity.load_pause.set_pace(LoadPace::Full);
         let deadline = Instant::now() + self.patience();
         wait_while(deadline, || activity.n_acknowledged_writes() == n_before).await;
+    }
+
+    async fn stop_workload(&mut self) {
+        self.has_workload = false;
+        self.load.activity.load_pause.set_pace(LoadPace::Off);
+        self.load.activity.load_pause.wait_until_idle().await;
     }
 
     async fn wait_for_writes(&self, n_wanted: u64, limit: Duration) -> StepResult {

@@ -9,7 +9,7 @@ use squall_checker::check::final_state::is_proved_by_waiting;
 use super::{FINAL_RUNS_MIN, Options, ShrinkSession, trial_wait_ms};
 use crate::jobs::AttemptOutcome;
 use crate::jobs::shrink::scenario::{
-    READABLE_STEPS_MAX, ScenarioCandidate, candidates, without_steps,
+    READABLE_STEPS_MAX, ScenarioCandidate, candidates, with_more_passes, without_steps,
 };
 use crate::jobs::shrink::store::{FoundScenario, ReproductionRate};
 use crate::plan::RunPlan;
@@ -97,10 +97,10 @@ impl ShrinkSession<'_> {
         mut best: TriedScenario,
         deadline: Instant,
     ) -> Result<TriedScenario> {
-        // Few trials cannot tell a rate of one half from a lower one, so a race keeps its repetitions.
+        // Few trials cannot tell a rate of one half from a lower one, so a race keeps more steps.
         let is_certain = best.trial.hits == best.trial.runs;
         let n_enough = if is_certain { STEPS_ENOUGH } else { READABLE_STEPS_MAX };
-        let hits_needed = best.trial.hits.max(TRIAL_RUNS);
+        let hits_before = best.trial.hits.max(TRIAL_RUNS);
         let mut stretch = n_steps(&best.candidate.plan).div_ceil(4);
         while stretch > 0 {
             let mut end = n_steps(&best.candidate.plan);
@@ -108,6 +108,10 @@ impl ShrinkSession<'_> {
                 let start = end.saturating_sub(stretch);
                 if let Some(smaller) = without_steps(&best.candidate.plan, start..end) {
                     let trial = self.try_scenario(&smaller, deadline)?;
+                    // A readable length is worth one miss.
+                    let is_long = n_steps(&best.candidate.plan) > READABLE_STEPS_MAX;
+                    let hits_needed =
+                        if is_long { hits_before.min(TRIAL_HITS_ENOUGH) } else { hits_before };
                     if trial.hits >= hits_needed {
                         best.candidate.plan = smaller;
                         best.trial = trial;
@@ -149,7 +153,8 @@ impl ShrinkSession<'_> {
         let mut best: Option<TriedScenario> = None;
         for candidate in candidates(plan, example) {
             let trial = self.try_scenario(&candidate.plan, deadline)?;
-            let tried = TriedScenario { candidate, trial };
+            let tried = self.add_passes(TriedScenario { candidate, trial }, deadline)?;
+            let trial = tried.trial;
             if trial.hits > 0 && best.as_ref().is_none_or(|it| it.rank() < tried.rank()) {
                 best = Some(tried);
             }
@@ -158,6 +163,21 @@ impl ShrinkSession<'_> {
             }
         }
         Ok(best)
+    }
+
+    /// Repeats the steps of a scenario that reproduces the violation only now and then.
+    fn add_passes(&mut self, mut tried: TriedScenario, deadline: Instant) -> Result<TriedScenario> {
+        while (1..TRIAL_HITS_ENOUGH).contains(&tried.trial.hits)
+            && let Some(longer) = with_more_passes(&tried.candidate.plan)
+        {
+            let trial = self.try_scenario(&longer, deadline)?;
+            if trial.hits < tried.trial.hits {
+                break;
+            }
+            tried.candidate.plan = longer;
+            tried.trial = trial;
+        }
+        Ok(tried)
     }
 
     fn try_scenario(&mut self, plan: &RunPlan, deadline: Instant) -> Result<ReproductionRate> {

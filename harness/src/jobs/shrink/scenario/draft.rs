@@ -6,6 +6,7 @@ use squall_checker::check::evidence::leader_claims;
 use squall_checker::history::mark::RunPhase;
 use squall_nemeses::Fault;
 
+use super::passes::repeat_step;
 use super::records::RunRecords;
 use super::text::{FaultPhrase, RequestWriter, fault_phrases};
 use crate::plan::RunWorkload;
@@ -21,9 +22,11 @@ const CALM_MS: u64 = 3_000;
 /// A person still reads a scenario of this many steps.
 pub(in crate::jobs::shrink) const READABLE_STEPS_MAX: usize = 12;
 
-/// How often a repeating scenario has its faults at most, and the longest pause before each time.
-const REPETITIONS_MAX: usize = 5;
-const REPETITION_PAUSE_NS_MAX: u64 = 500 * NS_PER_MS;
+/// The pause with which each pass of a repeating scenario begins.
+const PASS_PAUSE_NS: u64 = 500 * NS_PER_MS;
+
+/// The time that all passes together should take.
+const PASSES_NS: u64 = 20_000 * NS_PER_MS;
 
 /// How closely a scenario follows the run.
 #[derive(Debug, Clone, Copy)]
@@ -125,7 +128,8 @@ impl Draft<'_> {
         if self.style.repeats
             && let Some((first_ns, _)) = self.moments.first()
         {
-            last_ns = Some(first_ns.saturating_sub(REPETITION_PAUSE_NS_MAX));
+            last_ns = Some(first_ns.saturating_sub(PASS_PAUSE_NS));
+            self.lines.push(repeat_step(self.n_passes()));
         }
         if self.moments.is_empty() {
             self.lines.push(format!("wait {}", format_time_ms(CALM_MS)));
@@ -154,9 +158,6 @@ impl Draft<'_> {
             }
             self.position += 1;
         }
-        if self.style.repeats && !self.moments.is_empty() {
-            self.repeat_after_first_line();
-        }
         // The end of a scenario heals and waits by itself.
         while self.lines.pop_if(|it| it.starts_with("heal") || it == "wait for requests").is_some()
         {
@@ -164,12 +165,12 @@ impl Draft<'_> {
         Some(())
     }
 
-    fn repeat_after_first_line(&mut self) {
-        let cycle = self.lines[1..].to_vec();
-        let n_fitting = (READABLE_STEPS_MAX - 1) / cycle.len().max(1);
-        for _ in 1..n_fitting.min(REPETITIONS_MAX) {
-            self.lines.extend_from_slice(&cycle);
-        }
+    /// Returns the number of passes that take about as long as the faults of a default run.
+    fn n_passes(&self) -> u32 {
+        let times_ns = self.moments.iter().map(|it| it.0).filter(|ns| *ns < u64::MAX);
+        let span_ns = times_ns.max().unwrap_or(0).saturating_sub(self.moments[0].0);
+        let n_fitting = PASSES_NS / (span_ns + 2 * PASS_PAUSE_NS);
+        n_fitting.clamp(2, 10) as u32
     }
 
     /// Returns the words for a time of `gap_ns`, unless the steps themselves take that long.

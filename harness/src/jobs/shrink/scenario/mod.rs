@@ -6,11 +6,13 @@
 //! text    the words for one of them
 //! draft   their order, the names of their nodes, and the waits between them
 //! cuts    a scenario without some of its steps
+//! passes  a scenario that takes its steps more often
 //! ```
 
 mod cuts;
 mod draft;
 mod events;
+mod passes;
 mod records;
 #[cfg(test)]
 mod tests;
@@ -23,6 +25,7 @@ use squall_checker::history::History;
 pub(super) use self::cuts::without_steps;
 use self::draft::DraftStyle;
 pub(super) use self::draft::READABLE_STEPS_MAX;
+pub(super) use self::passes::with_more_passes;
 use self::records::RunRecords;
 use crate::plan::RunPlan;
 use crate::plan::options::overrides::{ReplayOverrides, describe_changed_settings};
