@@ -103,7 +103,9 @@ impl<'a> Damage<'a> {
             let since_ns = seen.map_or(add.end_ns, |it| add.end_ns.max(it.start_ns));
             let next = full_reads.get(full_reads.partition_point(|it| it.start_ns <= since_ns));
             match next.copied().or_else(|| state.best_read(add).filter(|_| is_lost)) {
-                Some(read) if is_lacking => self.add_vanished(object, (add, seen), read, is_lost),
+                Some(read) if is_lacking => {
+                    self.add_vanished(object, (add, seen), read, is_lost);
+                }
                 _ => self.survivors.extend(final_read.map(|_| add.operation)),
             }
             let shown = final_read.filter(|_| state.are_explicit && next.is_some());

@@ -65,6 +65,9 @@ pub struct MissedWrite<'a> {
     pub read: &'a Operation,
     /// What became of the write.
     pub outcome: MissOutcome,
+    /// Whether a later write had replaced it before `read`. From then on, no
+    /// read could show whether the store still had it.
+    pub is_overwritten: bool,
 }
 
 impl<'a> MissedWrite<'a> {
@@ -74,7 +77,7 @@ impl<'a> MissedWrite<'a> {
         outcome: MissOutcome,
     ) -> MissedWrite<'a> {
         let (write, read) = (write.operation, read.operation);
-        MissedWrite { write, intact_ns: write.invoked_ns, read, outcome }
+        MissedWrite { write, intact_ns: write.invoked_ns, read, outcome, is_overwritten: false }
     }
 }
 
@@ -229,13 +232,13 @@ impl<'a> Damage<'a> {
         (write, seen): (&ObjectAccess<'a>, Option<&ObjectAccess<'_>>),
         read: &ObjectAccess<'a>,
         is_lost: bool,
-    ) {
+    ) -> &mut MissedWrite<'a> {
         if is_lost && object.has_transactions {
             self.lost_in_transactions.insert((object.key, Some(written_value(write))));
         }
         let outcome = if is_lost { MissOutcome::Lost } else { MissOutcome::Undecided };
         let intact_ns = seen.unwrap_or(write).operation.invoked_ns.max(write.operation.invoked_ns);
-        self.vanished.push(MissedWrite { intact_ns, ..MissedWrite::new(write, read, outcome) });
+        self.vanished.push_mut(MissedWrite { intact_ns, ..MissedWrite::new(write, read, outcome) })
     }
 
     fn add_stale(

@@ -126,7 +126,7 @@ impl<'a> Damage<'a> {
         let missers = MinTree::new(settled_ns.iter().copied());
         // The writes that are not lost, each with the start of the last read that returned it.
         let (mut others, mut last_lost) = (Vec::with_capacity(writes.len()), None);
-        let mut next = 0;
+        let (mut next, first_vanished) = (0, self.vanished.len());
         for &write in writes {
             let value = write.wrote().unwrap_or(ValueId::NULL);
             let (same, last_read) = register.uses_of(value);
@@ -137,13 +137,18 @@ impl<'a> Damage<'a> {
             self.n_lacking += u64::from(is_lacking);
             let since_ns = seen.map_or(write.end_ns, |it| write.end_ns.max(it.start_ns));
             next = partition_near(reads, next, |it| it.start_ns <= since_ns);
-            let missed = missers.first_below(next, write.start_ns).map(|at| reads[at]);
+            let first_misser = missers.first_below(next, write.start_ns);
+            let missed = first_misser.map(|at| reads[at]);
             let shown = seen
                 .and_then(|_| finals.get(&Some(value)))
                 .filter(|_| state.are_explicit || missed.is_none());
             match (shown, missed.or_else(|| state.best_read(write).filter(|_| is_lost))) {
                 (Some(_), _) => self.survivors.push(write.operation),
-                (None, Some(read)) => self.add_vanished(register, (write, seen), read, is_lost),
+                (None, Some(read)) => {
+                    let miss = self.add_vanished(register, (write, seen), read, is_lost);
+                    // The reads in between returned a newer value, perhaps of a write without an outcome.
+                    miss.is_overwritten = first_misser > Some(next);
+                }
                 (None, None) => {}
             }
             let is_kept = shown
@@ -155,6 +160,11 @@ impl<'a> Damage<'a> {
                     others.push((write, is_kept.map(|_| i64::MAX).or(seen.map(|it| it.start_ns))))
                 }
             }
+        }
+        for at in first_vanished + 1..self.vanished.len() {
+            let replaced_ns = self.vanished[at].write.invoked_ns;
+            let earlier = &mut self.vanished[at - 1];
+            earlier.is_overwritten |= replaced_ns < earlier.read.invoked_ns;
         }
         if let Some((write, value)) = last_lost {
             self.n_keys_without_value += 1;

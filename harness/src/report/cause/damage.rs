@@ -4,6 +4,7 @@
 use serde::Serialize;
 use squall_checker::check::damage::{DamageKind, ViolationAccount};
 use squall_checker::history::History;
+use squall_checker::history::operation::Operation;
 use squall_checker::linearizability::LinearizabilityWitness;
 
 use super::fault::RunFaults;
@@ -126,6 +127,10 @@ impl HistoryDamage {
 
     pub(super) fn lost_windows(&self) -> impl Iterator<Item = &DamageWindow> {
         self.lost_writes.iter().flat_map(|total| &total.windows)
+    }
+
+    pub(super) fn window_of_lost(&self, write: &Operation) -> Option<&DamageWindow> {
+        self.lost_windows().find(|window| window.has(write))
     }
 
     pub(super) fn stale_windows(&self) -> impl Iterator<Item = &DamageWindow> {

@@ -83,6 +83,8 @@ pub(super) struct ViolationSite<'a> {
     pub(super) shown_ns: BTreeMap<&'a str, u64>,
     /// When a result first revealed the damage.
     pub(super) found_ns: u64,
+    /// When the first write returned that followed the lost ones, and that a final read found.
+    pub(super) next_survivor_ns: Option<u64>,
     /// The node whose process ended, if that is the violation.
     pub(super) crashed_node: Option<&'a str>,
     pub(super) is_loss: bool,
@@ -196,6 +198,10 @@ impl<'a> RunFaults<'a> {
         self.faults.iter().copied().filter(move |fault| start_ns(fault).0 <= time_ns)
     }
 
+    pub(super) fn has_begun_between(&self, from_ns: u64, to_ns: u64) -> bool {
+        self.begun_by(to_ns).any(|fault| start_ns(fault).0 > from_ns)
+    }
+
     pub(super) fn claims_to_lead(&self, node: &str, time_ns: u64) -> bool {
         let claims = self.claims.get(node).map_or(&[][..], Vec::as_slice);
         claims[..claims.partition_point(|it| it.0 <= time_ns)].last().is_some_and(|it| it.1)
@@ -287,10 +293,14 @@ impl<'a> RunFaults<'a> {
         self.weigh_with_pauses(fault, site).max(when_sent)
     }
 
+    fn likely_fault(&self, cause: &FaultAttribution) -> Option<&'a InjectionRecord> {
+        let id = cause.likely_fault.as_ref()?.id;
+        self.faults.iter().copied().find(|it| it.id == id)
+    }
+
     /// If `cause` singles out a power failure, returns when the previous one of the same nodes began.
     pub(super) fn previous_power_failure_ns(&self, cause: &FaultAttribution) -> Option<u64> {
-        let id = cause.likely_fault.as_ref()?.id;
-        let blamed = self.faults.iter().find(|it| it.id == id && is_power_failure(it))?;
+        let blamed = self.likely_fault(cause).filter(|it| is_power_failure(it))?;
         let nodes = targets(blamed);
         self.faults
             .iter()
@@ -489,8 +499,10 @@ impl<'a> RunFaults<'a> {
         let is_not_split = site.is_spread || site.other_nodes == site.nodes;
         let gradual = if site.is_sudden && is_not_split { 0.08 } else { 1.0 };
         let fits = [if site.is_loss { destroys } else { 0.0 }, gradual * spoils, gradual * lingers];
-        let timing: f64 =
-            fits.iter().zip(likelihoods).map(|(fit, likelihood)| fit * likelihood).sum();
+        let mut timing = 0.0;
+        if !self.can_only_have_hidden_damage(fault, site) {
+            timing = fits.iter().zip(likelihoods).map(|(fit, likelihood)| fit * likelihood).sum();
+        }
         // A fault that fits no pattern is still more suspect the closer it is.
         let rest = 0.05 * likelihoods[2] * site.closeness((start.0, end.1), last_ns);
         let was_replaced = |it: &LeaderTakeover| {

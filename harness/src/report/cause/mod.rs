@@ -135,13 +135,9 @@ impl ViolationDiagnosis {
             transactions.and_then(|_| account.damage.lost().find(|it| cited.contains(&it.write)));
         // The window of the counterexample has more evidence than the counterexample alone.
         let window = match &missed {
-            Some(it) if is_lost_write => {
-                damage.lost_windows().find(|window| window.is_near(it.miss.write, 0))
-            }
+            Some(it) if is_lost_write => damage.window_of_lost(it.miss.write),
             Some(it) => damage.stale_windows().find(|window| window.is_near(it.miss.read, 0)),
-            None if lost.is_some() => damage
-                .lost_windows()
-                .find(|window| lost.is_some_and(|it| window.is_near(it.write, 0))),
+            None if lost.is_some() => lost.and_then(|it| damage.window_of_lost(it.write)),
             None => (damage.lost_updates.iter().chain(damage.stale_windows()))
                 .find(|window| revealing.is_some_and(|it| window.is_near(it, SAME_WINDOW_NS))),
         };
@@ -316,6 +312,7 @@ fn site_of_finding<'a>(
         intact_ns: last_ns,
         first_intact_ns: last_ns,
         found_ns,
+        next_survivor_ns: None,
         is_loss: false,
         is_sudden: false,
         is_spread: exit.is_none() && cited.is_empty(),

@@ -1,4 +1,4 @@
-//! Finds when each node last showed a write that was then lost.
+//! Finds until when a store, and each of its nodes, still had a write that was then lost.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +8,35 @@ use squall_checker::history::History;
 use squall_checker::history::operation::{OpFunction, Operation, Outcome};
 use squall_checker::history::register_effect::{RegisterEffect, attempted_value};
 
+use super::fault::RunFaults;
+
+/// Returns the `vanished` writes, with a later `intact_ns` for those that were overwritten. Such a
+/// write shares the fate of a neighbour from which no fault separates it, or else is intact for as
+/// long as both neighbours are.
+pub(super) fn date_overwritten_writes<'a>(
+    faults: &RunFaults<'_>,
+    vanished: &[MissedWrite<'a>],
+) -> Vec<MissedWrite<'a>> {
+    let visible = Vec::from_iter(vanished.iter().filter(|it| !it.is_overwritten));
+    let mut dated = vanished.to_vec();
+    for miss in dated.iter_mut().filter(|it| it.is_overwritten) {
+        let sent_ns = miss.write.invoked_ns;
+        let n_earlier = visible.partition_point(|it| it.write.invoked_ns < sent_ns);
+        let Some(next) = visible.get(n_earlier) else { continue };
+        let is_separated = faults.has_begun_between(sent_ns, next.write.invoked_ns);
+        let shared_ns = match visible[..n_earlier].last() {
+            _ if !is_separated && next.write.node == miss.write.node => next.intact_ns,
+            Some(previous) => previous.intact_ns.min(next.intact_ns),
+            None => continue,
+        };
+        // A neighbour that no read found says nothing.
+        if next.write.invoked_ns < shared_ns && shared_ns < miss.read.invoked_ns {
+            miss.intact_ns = miss.intact_ns.max(shared_ns);
+        }
+    }
+    dated
+}
+
 /// Returns, for each node, the last invocation by which it showed the one of `misses` that was seen
 /// for the shortest time. The others outlived whatever that one did.
 pub(super) fn last_sightings_ns<'a>(
@@ -15,7 +44,8 @@ pub(super) fn last_sightings_ns<'a>(
     misses: &[MissedWrite<'_>],
 ) -> BTreeMap<&'a str, u64> {
     let mut sightings = BTreeMap::new();
-    let Some(miss) = misses.iter().min_by_key(|it| it.intact_ns) else { return sightings };
+    let shortest = misses.iter().min_by_key(|it| (it.intact_ns, it.is_overwritten));
+    let Some(miss) = shortest else { return sightings };
     let has_faults = !history.timeline().injections.is_empty();
     let operations = if has_faults { &history.operations[..] } else { &[] };
     let first = operations.partition_point(|it| it.invoked_ns < miss.write.invoked_ns);

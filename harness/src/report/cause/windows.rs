@@ -1,6 +1,7 @@
 //! Divides the lost writes and the stale reads of a history into windows of time that each have one
 //! cause.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
@@ -10,6 +11,7 @@ use squall_checker::history::operation::Operation;
 
 use super::fault::{FaultAttribution, RunFaults, ViolationSite, start_ns};
 use super::returned_ns;
+use super::sightings::{date_overwritten_writes, last_sightings_ns};
 use crate::support::console::formatting::plural;
 
 /// The least time without a vanished write, or without a wrong result, that can end a window.
@@ -48,6 +50,9 @@ pub(in crate::report) struct DamageWindow {
     /// When the writes that were missed had been invoked.
     #[serde(skip)]
     written_ns: std::ops::RangeInclusive<u64>,
+    /// The lines on which its operations were invoked. Windows can overlap in time.
+    #[serde(skip)]
+    lines: Vec<u64>,
     /// When the last write that a read missed, and a later read returned, had been invoked.
     #[serde(skip)]
     last_kept_ns: u64,
@@ -85,17 +90,14 @@ pub(super) fn site_of_misses<'a>(
         other_nodes,
         sent_ns: misses.iter().map(|it| it.write.invoked_ns).min().unwrap_or_default(),
         written_ns,
-        shown_ns: if is_loss {
-            super::sightings::last_sightings_ns(history, misses)
-        } else {
-            BTreeMap::new()
-        },
+        shown_ns: if is_loss { last_sightings_ns(history, misses) } else { BTreeMap::new() },
         crashed_node: None,
         affected_ns,
         n_affected: misses.len(),
         intact_ns,
         first_intact_ns: misses.iter().map(|it| it.intact_ns).min().unwrap_or_default(),
         found_ns,
+        next_survivor_ns: None,
         is_loss,
     }
 }
@@ -148,11 +150,11 @@ impl<'a> WindowFinder<'a> {
         let mut by_failover: BTreeMap<Option<usize>, Vec<MissedWrite<'_>>> = BTreeMap::new();
         let mut by_cut: BTreeMap<u64, Vec<MissedWrite<'_>>> = BTreeMap::new();
         let mut latest: BTreeMap<Option<&str>, (u64, Option<usize>)> = BTreeMap::new();
-        for miss in self
-            .missed
-            .vanished
-            .iter()
-            .filter(|it| it.outcome == MissOutcome::Lost || !is_always_stale)
+        let mut vanished = Cow::Borrowed(&self.missed.vanished[..]);
+        if self.faults.are_recorded {
+            vanished = date_overwritten_writes(self.faults, &vanished).into();
+        }
+        for miss in vanished.iter().filter(|it| it.outcome == MissOutcome::Lost || !is_always_stale)
         {
             if let Some(cut) = self.find_cut_behind(miss) {
                 by_cut.entry(cut).or_default().push(*miss);
@@ -255,7 +257,11 @@ impl<'a> WindowFinder<'a> {
             .partition(|ns| self.faults.begun_by(*ns).next().is_none());
         // A few stale reads before the first fault do not date the loss of all other writes.
         let known_ns = if later.len() > 2 * calm.len() { later } else { calm }.into_iter().min();
-        ViolationSite { found_ns: site.found_ns.max(known_ns.unwrap_or(0)), ..site }
+        let found_ns = site.found_ns.max(known_ns.unwrap_or(0));
+        let survivors = &self.missed.survivors;
+        let next = survivors.partition_point(|it| it.invoked_ns <= site.affected_ns.1);
+        let next_survivor_ns = survivors.get(next).map(|it| returned_ns(it));
+        ViolationSite { found_ns, next_survivor_ns, ..site }
     }
 
     /// Returns the time by which the write of `miss` should have reached the node of its read.
@@ -349,7 +355,7 @@ impl<'a> WindowFinder<'a> {
         let windows = windows.into_iter().flat_map(|(end, cause, found_ns)| {
             let misses = &misses[std::mem::replace(&mut start, end)..end];
             if is_loss {
-                self.split_at_power_failures(misses, (cause, found_ns))
+                self.split_off_survivors(misses, (cause, found_ns))
             } else {
                 self.split_before_cause(misses, (cause, found_ns), false)
             }
@@ -366,6 +372,25 @@ impl<'a> WindowFinder<'a> {
         };
         let n_faults = |read: &Operation| self.faults.begun_by(returned_ns(read)).count();
         n_faults(previous.read) == n_faults(first.read) && series.iter().all(is_as_before)
+    }
+
+    /// Builds the windows of the vanished writes `misses`. Those that reads still found long after
+    /// the `cause` have another.
+    fn split_off_survivors(
+        &self,
+        misses: &[MissedWrite<'_>],
+        (cause, found_ns): (FaultAttribution, u64),
+    ) -> Vec<DamageWindow> {
+        let (survivors, victims): (Vec<_>, Vec<_>) =
+            misses.iter().partition(|it| self.faults.has_survived_cause(it, &cause));
+        if survivors.is_empty() || victims.is_empty() {
+            return self.split_at_power_failures(misses, (cause, found_ns));
+        }
+        let mut windows = self.split_at_power_failures(&victims, (cause, found_ns));
+        let site = self.loss_site(&survivors);
+        let later_cause = self.faults.attribute(std::slice::from_ref(&site));
+        windows.extend(self.split_off_survivors(&survivors, (later_cause, site.found_ns)));
+        windows
     }
 
     /// Builds the windows of the vanished writes `misses`. A power failure destroys only unsynced
@@ -536,6 +561,7 @@ impl<'a> WindowFinder<'a> {
             nodes: nodes.into_iter().map(str::to_owned).collect(),
             cause,
             found_ns,
+            lines: operations().map(Operation::invoke_line).collect(),
             last_kept_ns: kept.map(|it| it.write.invoked_ns).max().unwrap_or(0),
             written_ns: misses.first()?.write.invoked_ns..=misses.last()?.write.invoked_ns,
         })
@@ -546,6 +572,10 @@ impl DamageWindow {
     /// Returns whether a later read proves that one of the window's reads was only stale.
     pub(super) fn has_stale_read(&self) -> bool {
         self.undecided.is_some_and(|undecided| undecided < self.count)
+    }
+
+    pub(super) fn has(&self, operation: &Operation) -> bool {
+        self.lines.contains(&operation.invoke_line())
     }
 
     pub(super) fn is_near(&self, operation: &Operation, margin_ns: u64) -> bool {

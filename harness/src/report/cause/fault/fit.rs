@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use squall_checker::check::damage::MissedWrite;
 use squall_checker::history::timeline::InjectionRecord;
 
 use super::{
-    FaultNeed, LAG_NS, NEAR_NS, NODE_CRASHES, RunFaults, ViolationSite, end_ns, families_of,
-    has_deposed, is_active_at, is_background, is_clock, is_on_node, start_ns, targets,
+    FaultAttribution, FaultNeed, LAG_NS, NEAR_NS, NODE_CRASHES, RunFaults, ViolationSite, end_ns,
+    families_of, has_deposed, is_active_at, is_background, is_clock, is_on_node, start_ns, targets,
 };
+use crate::report::cause::returned_ns;
 use crate::results::fault_family::DISK_FAULTS;
 
 /// A node that fails this soon after its restart, without having served, has failed to start.
@@ -47,6 +49,28 @@ impl<'a> RunFaults<'a> {
             && self.begun_by(found_ns).any(is_later)
     }
 
+    /// Returns whether all lost writes survived `fault`, so that it can at most have damaged a replica
+    /// that a later fault brought to light. Damage on a disk needs no second fault.
+    pub(super) fn can_only_have_hidden_damage(
+        &self,
+        fault: &InjectionRecord,
+        site: &ViolationSite<'_>,
+    ) -> bool {
+        site.is_loss
+            && !families_of(&fault.kind).contains(&DISK_FAULTS)
+            && self.was_survived(fault, site.first_intact_ns, site.found_ns)
+    }
+
+    /// Returns whether the lost write of `miss` survived the fault that `cause` singles out.
+    pub(in crate::report::cause) fn has_survived_cause(
+        &self,
+        miss: &MissedWrite<'_>,
+        cause: &FaultAttribution,
+    ) -> bool {
+        let fault = self.likely_fault(cause);
+        fault.is_some_and(|it| self.was_survived(it, miss.intact_ns, returned_ns(miss.read)))
+    }
+
     /// Returns the fault that had cut off the node of the lost writes when they were sent, if they were
     /// acknowledged only after its heal, and no read found them.
     pub(in crate::report::cause) fn cut_behind_late_writes(
@@ -75,9 +99,9 @@ impl<'a> RunFaults<'a> {
         })
     }
 
-    /// Returns the first crash of a writer between `fault` and the read that found the loss, if `fault`
-    /// neither destroyed a node's state nor replaced a leader, and the first write is older. The writes
-    /// may then end at `fault` only because it stopped the store.
+    /// Returns the first crash of a writer after `fault`, if `fault` neither destroyed a node's state nor
+    /// replaced a leader, the first write is older, and no write in between survived. The writes may
+    /// then end at `fault` only because it stopped the store.
     pub(super) fn crash_behind_older_writes(
         &self,
         fault: &InjectionRecord,
@@ -90,7 +114,8 @@ impl<'a> RunFaults<'a> {
         if !site.is_loss || !is_harmless || has_failover || !is_older {
             return None;
         }
-        self.begun_by(site.found_ns).find(|crash| {
+        let until_ns = site.next_survivor_ns.unwrap_or(u64::MAX).min(site.found_ns);
+        self.begun_by(until_ns).find(|crash| {
             is_crash(crash)
                 && start_ns(crash).0 > began_ns
                 && site.nodes.iter().any(|node| is_on_node(crash, node))
@@ -110,8 +135,11 @@ impl<'a> RunFaults<'a> {
         };
         let at_risk =
             self.begun_by(site.found_ns).filter(|it| self.recovery_ns(it).1 >= site.sent_ns);
-        let suspects =
-            Vec::from_iter(at_risk.filter(|it| is_involved(it) && !self.is_acquitted(it, site)));
+        let suspects = Vec::from_iter(at_risk.filter(|it| {
+            is_involved(it)
+                && !self.is_acquitted(it, site)
+                && !self.can_only_have_hidden_damage(it, site)
+        }));
         let [fault] = suspects[..] else { return None };
         let has_hit_all = |nodes: &BTreeSet<&str>| {
             !nodes.is_empty() && nodes.iter().all(|node| is_on_node(fault, node))

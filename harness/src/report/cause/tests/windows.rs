@@ -409,4 +409,40 @@ fn a_partition_that_only_stopped_the_writes_is_not_singled_out_beside_a_later_cr
         likely == Some(1) || likely.is_none() && candidates.contains(&1),
         "{likely:?} {candidates:?}"
     );
+    // The store went on between the two, and that write outlived the crash.
+    let rows = rows.replace("-partition n1;", "-partition n1; n1 add 20;").replace("[1]", "[1,20]");
+    assert_eq!(suspects("set", &rows), (Some(0), vec![]));
+}
+
+#[test]
+fn writes_that_a_leader_showed_long_after_the_failovers_are_lost_to_the_last_restart() {
+    let rows = format!(
+        "n1 leads true; n2 leads false; n1 write 1 ok a; n1 write 2 ok b; +partition n1; \
+         n2 leads true; n1 leads false; -partition n1; n2 write 3 ok a; n2 write 4 ok c; +kill n2; \
+         n1 leads true; n2 leads false; -kill n2; n1 write 5 ok c; {} final; n1 read 3 ok a; \
+         n1 read 2 ok b; n1 read 5 ok c; {} +power n1 down; -power n1 down; n1 read null ok a; \
+         n1 read null ok b; n1 read null ok c; end",
+        idle(50),
+        idle(30)
+    );
+    let (text, terminal, damage) = reports("register", &rows);
+    let windows = damage["lost_writes"]["windows"].as_array().unwrap().iter();
+    let causes =
+        json!(Vec::from_iter(windows.map(|it| [&it["count"], &it["likely_fault"]["kind"]])));
+    assert_eq!(causes, json!([[5, "power"]]), "{text}");
+    assert!(terminal.contains("likely cause: power (n1)"), "{terminal}");
+}
+
+#[test]
+fn writes_of_one_series_have_different_causes_if_reads_tell_them_apart() {
+    let rows = format!(
+        "n1 add 1; +partition n1; n1 add 2; n1 add 3; n1 add 4; n1 add 5; -partition n1; n1 add 6; \
+         {} n1 read [1,6]; +wipe n1; -wipe n1; final; n1 read [1]; end",
+        idle(50)
+    );
+    let (text, _, damage) = reports("set", &rows);
+    let windows = damage["lost_writes"]["windows"].as_array().unwrap().iter();
+    let causes =
+        json!(Vec::from_iter(windows.map(|it| [&it["count"], &it["likely_fault"]["kind"]])));
+    assert_eq!(causes, json!([[4, "partition"], [1, "wipe"]]), "{text}");
 }
