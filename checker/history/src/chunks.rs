@@ -20,7 +20,7 @@ use crate::parallel;
 pub struct ChunkOptions {
     /// Number of threads that read, parse and consume chunks; 0 counts as 1.
     pub threads: usize,
-    /// Chunk size in bytes. A chunk grows if a single line is longer.
+    /// Largest chunk size in bytes. A chunk exceeds it if a single line is longer.
     pub bytes: usize,
 }
 
@@ -47,6 +47,11 @@ const PIECES_PER_THREAD: usize = 4;
 /// Minimum number of bytes to give one parser task; less is not worth running in parallel. With
 /// small chunks, a quarter of the chunk size is the minimum instead.
 const PIECE_BYTES_MIN: usize = 64 << 10;
+
+/// Chunks grow from this size to a fraction of what has been read. For a file of some megabytes, the
+/// page faults of three full chunks and their lines would cost more than the parsing.
+const FIRST_CHUNK_BYTES: usize = 384 << 10;
+const CHUNK_GROWTH_DIVISOR: usize = 64;
 
 /// Initial size of the read buffer.
 const INITIAL_BUFFER_BYTES: usize = 16 << 10;
@@ -92,7 +97,8 @@ pub fn read_lines<L: LineConsumer>(
     consumer: &mut L,
     chunking: ChunkOptions,
 ) -> Result<(), HistoryReadError> {
-    let mut reader = ChunkReader { source, chunk_bytes: chunking.bytes.max(1) };
+    let mut reader =
+        ChunkReader { source, chunk_bytes_max: chunking.bytes.max(1), n_bytes_read: 0 };
     let mut unparsed = Some(reader.read_chunk(Vec::new(), &[]));
     let mut parsed: Option<(FileChunk, Vec<ParsedChunkSlice<L::ParsedLine>>)> = None;
     let mut spare = Vec::new();
@@ -190,14 +196,17 @@ impl FileChunk {
 
 struct ChunkReader<S> {
     source: S,
-    chunk_bytes: usize,
+    chunk_bytes_max: usize,
+    n_bytes_read: usize,
 }
 
 impl<S: Read> ChunkReader<S> {
     /// Reads the next chunk into `buffer`, starting with the previous chunk's partial last line.
     fn read_chunk(&mut self, mut buffer: Vec<u8>, partial_line: &[u8]) -> FileChunk {
+        let wanted_bytes = (self.n_bytes_read / CHUNK_GROWTH_DIVISOR).max(FIRST_CHUNK_BYTES);
+        let chunk_bytes = wanted_bytes.min(self.chunk_bytes_max);
         // Start small: most files are small, and even unused memory takes time to zero.
-        let needed = self.chunk_bytes.min(INITIAL_BUFFER_BYTES).max(partial_line.len() + 1);
+        let needed = chunk_bytes.min(INITIAL_BUFFER_BYTES).max(partial_line.len() + 1);
         if buffer.len() < needed {
             buffer = vec![0; needed];
         }
@@ -206,8 +215,8 @@ impl<S: Read> ChunkReader<S> {
         // `complete_len` is the offset after the last newline in the first `searched` bytes.
         let (mut complete_len, mut searched) = (0, filled);
         let end = loop {
-            if filled == buffer.len() && filled < self.chunk_bytes {
-                buffer.resize(self.chunk_bytes.min(2 * filled), 0);
+            if filled == buffer.len() && filled < chunk_bytes {
+                buffer.resize(chunk_bytes.min(2 * filled), 0);
             }
             if filled == buffer.len() {
                 complete_len = last_line_end(&buffer, searched, filled).unwrap_or(complete_len);
@@ -228,6 +237,7 @@ impl<S: Read> ChunkReader<S> {
             }
         };
         complete_len = last_line_end(&buffer, searched, filled).unwrap_or(complete_len);
+        self.n_bytes_read = self.n_bytes_read.saturating_add(complete_len);
         FileChunk { bytes: buffer, filled, complete_len, end }
     }
 }
@@ -260,7 +270,8 @@ impl<R> ParsedChunkSlice<R> {
         range: Range<usize>,
     ) -> ParsedChunkSlice<R> {
         let bytes = &chunk.bytes[range.clone()];
-        let mut rows = Vec::with_capacity(bytes.len() / L::TYPICAL_LINE_BYTES);
+        // With a quarter to spare, shorter lines do not make the rows move.
+        let mut rows = Vec::with_capacity(bytes.len() / L::TYPICAL_LINE_BYTES * 5 / 4);
         let mut slow_lines = Vec::new();
         let mut start = 0;
         while start < bytes.len() {

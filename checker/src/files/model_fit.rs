@@ -34,6 +34,20 @@ enum JsonShape {
 }
 
 impl JsonShape {
+    fn from_id(history: &History, value: ValueId) -> JsonShape {
+        match value.integer() {
+            Some(_) => JsonShape::Number,
+            None => JsonShape::from_json(&history.value(value)),
+        }
+    }
+
+    fn from_value(value: &ModelValue) -> JsonShape {
+        match value {
+            ModelValue::Json(json) => JsonShape::from_json(json),
+            ModelValue::Null | ModelValue::Integer(_) => JsonShape::Number,
+        }
+    }
+
     fn from_json(json: &str) -> JsonShape {
         match json.as_bytes().first() {
             Some(b'"') => JsonShape::Text,
@@ -76,8 +90,9 @@ impl ReadValueTypeStats {
         let values = history.operations.iter().flat_map(|it| written_values(history, it)).flatten();
         let values = values.filter(|value| *value != ValueId::NULL);
         let shapes: FxHashSet<JsonShape> =
-            values.map(|it| JsonShape::from_json(&history.value(it))).collect();
+            values.map(|it| JsonShape::from_id(history, it)).collect();
         let mut fit = ReadValueTypeStats::default();
+        let real_null = ModelValue::from_json(REAL_NULL);
         for (index, operation) in history.operations.iter().enumerate() {
             let f = history.function(operation);
             if operation.outcome != Outcome::Ok || !matches!(f, "read" | "dequeue" | "drain") {
@@ -87,15 +102,12 @@ impl ReadValueTypeStats {
             let is_list = f == "drain"
                 || (f == "read" && model.object_noun() == ModelChoice::Set.object_noun());
             let mut values = seen.members().filter(|_| is_list).unwrap_or_else(|| vec![seen]);
-            values.retain(|value| {
-                *value != ModelValue::Null && *value != ModelValue::from_json(REAL_NULL)
-            });
+            values.retain(|value| *value != ModelValue::Null && *value != real_null);
             if !is_list && values.iter().any(|it| it.members().is_some_and(|it| it.is_empty())) {
                 fit.empty_lists.push(index);
                 continue;
             }
-            let resembles =
-                |value: &ModelValue| shapes.contains(&JsonShape::from_json(&value.to_string()));
+            let resembles = |value: &ModelValue| shapes.contains(&JsonShape::from_value(value));
             match values.iter().any(resembles) || shapes.is_empty() {
                 _ if values.is_empty() => fit.n_empty += 1,
                 true => fit.n_fitting += 1,

@@ -156,3 +156,21 @@ impl TransactionFile {
         history
     }
 }
+
+/// Gives the operations of `history`, which was built from `transactions` without values, the values
+/// that they read and wrote. A transaction that is not known to have committed gets only its writes.
+pub(super) fn restore_values(history: &mut History, transactions: &TxnHistory) {
+    let mut json = String::new();
+    for (index, operation) in history.operations.iter_mut().enumerate() {
+        let mut intern = |is_completion| {
+            json.clear();
+            transactions.push_transaction(&mut json, index, is_completion);
+            // The scanner accepts no nested values.
+            history.values.intern(&json).unwrap_or(ValueId::NULL)
+        };
+        operation.argument = intern(false);
+        if operation.outcome == Outcome::Ok {
+            operation.observed = intern(true);
+        }
+    }
+}

@@ -2,6 +2,7 @@
 //! same as for the history, in every interpretation that the file allows.
 
 use super::agreement::{ReadingLabel, check_readings};
+use super::transaction_file::restore_values;
 use crate::check::isolation::result_from_levels;
 use crate::check::rules::check_remaining_rules;
 use crate::check::{CheckOptions, CheckResult, NodeTraceAvailability, QUICK_SEARCH_OPERATIONS_MAX};
@@ -10,6 +11,10 @@ use crate::formats::{EventOrder, ValueEquality};
 use crate::history::History;
 use crate::model::ModelChoice;
 use crate::transactions::{IsolationLevel, IsolationReport, Options, TxnHistory, TxnIntervals};
+use crate::verdict::Verdict;
+
+/// The longest file whose damage is counted, which takes longer than its check.
+const COUNTED_TRANSACTIONS_MAX: usize = 100_000;
 
 /// Returns whether a transaction file should go to the isolation checker. With the `kv` model,
 /// small files use the linearizability search instead, which gives a smaller witness.
@@ -24,7 +29,8 @@ pub fn uses_isolation_checker(file: &TransactionFile, model: Option<ModelChoice>
 /// Checks the transactions in `file` for isolation anomalies. `level` is the isolation level that
 /// the store guarantees, if known.
 ///
-/// Also returns the file's history, which omits the values that the transactions read and wrote.
+/// Also returns the file's history. It has the values that the transactions read and wrote only if
+/// they are needed to count the damage.
 pub fn check_transaction_file(
     mut file: TransactionFile,
     config: &CheckOptions<'_>,
@@ -52,7 +58,11 @@ pub fn check_transaction_file(
         }
         result
     });
-    (result, main.unwrap_or_default())
+    let mut history = main.unwrap_or_default();
+    if result.verdict == Verdict::Invalid && history.operations.len() <= COUNTED_TRANSACTIONS_MAX {
+        restore_values(&mut history, &interpretations.value_variants[0]);
+    }
+    (result, history)
 }
 
 /// The possible ways to interpret an ambiguous transaction file, most likely first.

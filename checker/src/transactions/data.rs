@@ -4,6 +4,7 @@
 //! it. That list is stored once, and a read stores only its length. This saves a few hundred
 //! megabytes per million transactions.
 
+use core::fmt::NumBuffer;
 use std::sync::Arc;
 
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -240,11 +241,17 @@ impl TxnHistory {
 
     /// Returns the text of a value as written in the file.
     pub fn value_text(&self, value: TxnValue) -> String {
+        let mut text = String::new();
+        self.push_value(&mut text, value);
+        text
+    }
+
+    pub(super) fn push_value(&self, text: &mut String, value: TxnValue) {
         match value.0.checked_sub(TxnValue::FIRST_STRING_ID) {
             // An explicit null, in a history whose registers have a non-null initial value.
-            Some(index) if self.string_values.resolve(index) == REAL_NULL => "null".to_owned(),
-            Some(index) => self.string_values.resolve(index).to_owned(),
-            None => value.0.to_string(),
+            Some(index) if self.string_values.resolve(index) == REAL_NULL => text.push_str("null"),
+            Some(index) => text.push_str(self.string_values.resolve(index)),
+            None => text.push_str(value.0.format_into(&mut NumBuffer::new())),
         }
     }
 

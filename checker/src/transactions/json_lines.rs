@@ -1,20 +1,21 @@
-//! Formats the transactions of a witness as a standalone history file.
+//! Formats transactions as JSON, such as those of a witness as a standalone history file.
 
 use std::fmt::Write;
 
 use rustc_hash::FxHashMap;
 
-use super::data::{MicroOp, Outcome, PackedMicroOp, TxnHistory, TxnKey, TxnValue};
+use super::data::{MicroOp, Outcome, PackedMicroOp, TxnHistory};
 
 /// Formats the transactions that demonstrate an anomaly as JSON lines, in time order. The reads
 /// show only values that these transactions wrote, so the output can be checked on its own.
 pub(super) fn format_history(subhistory: &TxnHistory) -> String {
     format_json_lines(subhistory, |txn, is_completion| {
-        subhistory
-            .ops_of(txn)
-            .iter()
-            .map(|packed| format_micro_op(subhistory, *packed, is_completion))
-            .collect()
+        let format = |packed: &PackedMicroOp| {
+            let mut json = String::new();
+            subhistory.push_micro_op(&mut json, *packed, is_completion);
+            json
+        };
+        subhistory.ops_of(txn).iter().map(format).collect()
     })
 }
 
@@ -72,20 +73,45 @@ pub(super) fn format_json_lines(
     text
 }
 
-/// Formats a micro-operation as JSON. A read's result appears only in the completion.
-fn format_micro_op(subhistory: &TxnHistory, packed: PackedMicroOp, is_completion: bool) -> String {
-    let key: TxnKey = packed.key();
-    let name = subhistory.key_name(key);
-    let value = |value: TxnValue| subhistory.value_text(value);
-    match packed.op() {
-        MicroOp::Append(written) => format!(r#"["append",{name},{}]"#, value(written)),
-        MicroOp::Write(written) => format!(r#"["w",{name},{}]"#, value(written)),
-        MicroOp::ReadValue(seen) if is_completion => format!(r#"["r",{name},{}]"#, value(seen)),
-        MicroOp::ReadPrefix(_) | MicroOp::ReadDivergent(_) if is_completion => {
-            let list = subhistory.observed_list(key, packed.op()).unwrap_or_default().iter();
-            let list: Vec<String> = list.map(|&element| value(element)).collect();
-            format!(r#"["r",{name},[{}]]"#, list.join(","))
-        }
-        _ => format!(r#"["r",{name},null]"#),
+impl TxnHistory {
+    /// Appends the value of the transaction at `index` to `json`, as its invocation or its
+    /// completion has it.
+    pub(crate) fn push_transaction(&self, json: &mut String, index: usize, is_completion: bool) {
+        push_list(json, self.ops_of(index as u32), |json, packed| {
+            self.push_micro_op(json, *packed, is_completion);
+        });
     }
+
+    /// Appends a micro-operation to `json`. A read's result appears only in the completion.
+    fn push_micro_op(&self, json: &mut String, packed: PackedMicroOp, is_completion: bool) {
+        let (key, op) = (packed.key(), packed.op());
+        json.push_str(match op {
+            MicroOp::Append(_) => r#"["append","#,
+            MicroOp::Write(_) => r#"["w","#,
+            _ => r#"["r","#,
+        });
+        json.push_str(self.key_name(key));
+        json.push(',');
+        match op {
+            MicroOp::Append(written) | MicroOp::Write(written) => self.push_value(json, written),
+            MicroOp::ReadValue(seen) if is_completion => self.push_value(json, seen),
+            MicroOp::ReadPrefix(_) | MicroOp::ReadDivergent(_) if is_completion => {
+                let list = self.observed_list(key, op).unwrap_or_default();
+                push_list(json, list, |json, element| self.push_value(json, *element));
+            }
+            _ => json.push_str("null"),
+        }
+        json.push(']');
+    }
+}
+
+fn push_list<T>(json: &mut String, items: &[T], mut push_item: impl FnMut(&mut String, &T)) {
+    json.push('[');
+    for (position, item) in items.iter().enumerate() {
+        if position > 0 {
+            json.push(',');
+        }
+        push_item(json, item);
+    }
+    json.push(']');
 }

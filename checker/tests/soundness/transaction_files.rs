@@ -7,9 +7,11 @@ mod simulate;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use simulate::{SimulationSize, StoreIsolation, WriteStyle, simulate};
+use squall_checker::check::damage::Damage;
 use squall_checker::check::{CheckOptions, CheckResult, NodeTraceAvailability, Rule};
 use squall_checker::files::{check_interpretations, check_transaction_file};
 use squall_checker::formats::{self, ReadOptions};
+use squall_checker::history::History;
 use squall_checker::transactions::IsolationLevel;
 use squall_checker::verdict::Verdict;
 
@@ -31,15 +33,28 @@ fn check_via_history(text: &[u8], level: Option<IsolationLevel>) -> Option<Strin
     let all = &read.interpretations;
     let result = check_interpretations(all, NodeTraceAvailability::Missing, &check_options, level);
     let is_withdrawn = result.findings.iter().any(|it| it.rule == Rule::Interpretation);
-    (result.levels.is_some() || is_withdrawn).then(|| summarize(result, &read.notes))
+    let damage = describe_damage(&all.main.history, result.verdict);
+    (result.levels.is_some() || is_withdrawn).then(|| summarize(result, &read.notes) + &damage)
 }
 
 /// Checks a file through the fast path. Returns `None` if it needs the general parsers.
 fn check_via_fast_path(text: &[u8], level: Option<IsolationLevel>) -> Option<(Verdict, String)> {
     let file = squall_checker::files::read_transactions(text, false)?;
     let notes = file.notes.clone();
-    let (result, _) = check_transaction_file(file, &CheckOptions::default(), level);
-    Some((result.verdict, summarize(result, &notes)))
+    let (result, history) = check_transaction_file(file, &CheckOptions::default(), level);
+    let damage = describe_damage(&history, result.verdict);
+    Some((result.verdict, summarize(result, &notes) + &damage))
+}
+
+/// Lists the lines of the lost writes and of the stale reads of an invalid history.
+fn describe_damage(history: &History, verdict: Verdict) -> String {
+    if verdict != Verdict::Invalid {
+        return String::new();
+    }
+    let damage = Damage::count(history);
+    let lost = Vec::from_iter(damage.lost().map(|it| it.write.invoke_line()));
+    let stale = Vec::from_iter(damage.stale.iter().map(|it| it.read.invoke_line()));
+    format!("lost {lost:?} of {}, stale {stale:?} of {}", damage.n_writes, damage.n_reads)
 }
 
 /// Converts JSON lines to EDN as Jepsen writes it.

@@ -80,22 +80,26 @@ impl ModelValue {
     #[inline]
     pub fn items(&self) -> Option<Vec<ModelValue>> {
         let ModelValue::Json(json) = self else { return None };
-        // The items of a canonical list are canonical.
-        Some(ListItems::new(json)?.map(ModelValue::from_canonical_json).collect())
+        items_of_json(json)
     }
 
     /// Returns the items of a list, or of a set as the EDN importer encodes it (`{"set":[1,2]}`).
     pub fn members(&self) -> Option<Vec<ModelValue>> {
+        let ModelValue::Json(json) = self else { return None };
+        ModelValue::members_of_json(json)
+    }
+
+    /// Returns the [members](ModelValue::members) of a value that is given as canonical JSON.
+    pub fn members_of_json(json: &str) -> Option<Vec<ModelValue>> {
         #[derive(serde::Deserialize)]
         #[serde(deny_unknown_fields)]
         struct EdnSetWrapper<'a> {
             #[serde(borrow)]
-            set: Vec<&'a RawValue>,
+            set: &'a RawValue,
         }
-        let ModelValue::Json(json) = self else { return None };
-        self.items().or_else(|| {
+        items_of_json(json).or_else(|| {
             let EdnSetWrapper { set } = serde_json::from_str(json).ok()?;
-            Some(set.into_iter().map(|item| ModelValue::from_canonical_json(item.get())).collect())
+            items_of_json(set.get())
         })
     }
 
@@ -116,6 +120,15 @@ impl ModelValue {
             other => other.to_string(),
         }
     }
+}
+
+/// The items of a canonical list are canonical.
+fn items_of_json(json: &str) -> Option<Vec<ModelValue>> {
+    let texts = ListItems::new(json)?;
+    let n_commas = memchr::memchr_iter(b',', json.as_bytes()).count();
+    let mut items = Vec::with_capacity(n_commas + 1);
+    items.extend(texts.map(ModelValue::from_canonical_json));
+    Some(items)
 }
 
 impl fmt::Display for ModelValue {

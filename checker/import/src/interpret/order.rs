@@ -205,6 +205,7 @@ fn line_order_contradicts_timestamps(history: &History) -> bool {
 /// Rewrites the operations' times so that they follow `order`.
 pub(super) fn apply_order(history: &mut History, order: EventOrder) {
     match order {
+        EventOrder::Time if history.moments == TimeMapping::Recorded => {}
         EventOrder::Time => {
             let moments = std::mem::take(&mut history.moments);
             for operation in &mut history.operations {

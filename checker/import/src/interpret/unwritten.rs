@@ -60,6 +60,7 @@ impl UnwrittenValue {
         }
         let appended = AppendedKeys::from_history(history);
         let mut registers: AccessTimes<Option<KeyId>, ValueId> = AccessTimes::default();
+        registers.written.reserve(history.operations.len() / 2);
         let mut transactions: AccessTimes<String, String> = AccessTimes::default();
         for operation in &history.operations {
             let (key, argument, invoked_ns) =
@@ -136,7 +137,7 @@ impl UnwrittenValue {
     }
 }
 
-/// The time of the first write, and the times of all reads, of each key-value pair.
+/// The time of the first write, and the times of the reads that may precede it, of each key-value pair.
 struct AccessTimes<K, V> {
     written: ValueMap<u64, (K, V)>,
     read: Vec<(u64, (K, V))>,
@@ -154,22 +155,25 @@ impl<K: Hash + Ord + Clone, V: Hash + Ord> AccessTimes<K, V> {
         *first_ns = invoked_ns.min(*first_ns);
     }
 
+    /// Most reads follow the write of their value, and so need not be kept.
     fn record_read(&mut self, returned_ns: Option<u64>, key_and_value: Option<(K, V)>) {
-        self.read.extend(returned_ns.zip(key_and_value));
+        let read = returned_ns.zip(key_and_value);
+        self.read.extend(read.filter(|it| is_unwritten(&self.written, it)));
     }
 
     /// Finds the reads that returned a value before any write of that value was invoked. Returns
     /// the earliest such read of each key, as `(completion time, (key, value))`.
     fn into_reads_of_unwritten_values(mut self) -> Vec<(u64, (K, V))> {
-        let written = &self.written;
-        self.read.retain(|(returned_ns, entry)| {
-            written.get(entry).is_none_or(|first_ns| first_ns > returned_ns)
-        });
+        self.read.retain(|read| is_unwritten(&self.written, read));
         self.read.sort_unstable();
         let mut known = FxHashSet::default();
         self.read.retain(|(_, (key, _))| known.insert(key.clone()));
         self.read
     }
+}
+
+fn is_unwritten<E: Hash + Eq>(written: &ValueMap<u64, E>, (returned_ns, entry): &(u64, E)) -> bool {
+    written.get(entry).is_none_or(|first_ns| first_ns > returned_ns)
 }
 
 /// Returns a copy of the history with a write of each value in `unwritten` added at the start. The

@@ -68,7 +68,8 @@ impl<'a> Damage<'a> {
                 Effect::Contains(value, true) => Some(vec![objects.value(value)]),
                 _ => objects.elements(read, model),
             };
-            let (mut found, mut unwritten) = (Vec::new(), None);
+            let mut found = Vec::with_capacity(returned.as_ref().map_or(0, Vec::len));
+            let mut unwritten = None;
             for element in returned.iter().flatten() {
                 match ids.get(element).filter(|id| elements[**id].added_ns <= read.end_ns) {
                     Some(&id) => found.push(id),

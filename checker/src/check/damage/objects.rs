@@ -196,7 +196,8 @@ impl<'a> DataObjects<'a> {
             return Some(());
         }
         for [f, key, value] in parse_known_micro_ops(&text)? {
-            let key = Some(self.keys.to_mut().intern(&ModelValue::from_json(key).name()));
+            let name = if key.starts_with('"') { &ModelValue::from_json(key).name() } else { key };
+            let key = Some(self.keys.to_mut().intern(name));
             let value = self.values.to_mut().intern(value).ok()?;
             let wrote = |value| Effect::Value(RegisterEffect::Wrote(value));
             let effect = match MicroOpKind::from_json(f)? {
@@ -253,7 +254,7 @@ impl<'a> DataObjects<'a> {
     ) -> Option<Vec<ModelValue>> {
         match read.saw()? {
             ValueId::NULL => (!is_invariant(model)).then(Vec::new),
-            value => self.value(value).members(),
+            value => ModelValue::members_of_json(&self.values.text(value)),
         }
     }
 }

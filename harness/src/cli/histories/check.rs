@@ -346,10 +346,6 @@ fn read_input(
     Ok(contents)
 }
 
-/// The longest invalid file of transactions that is read again for its damage, which takes several
-/// times as long as its check.
-const RECOUNTED_TRANSACTIONS_MAX: usize = 100_000;
-
 /// Runs the checker. Also returns the history and the nodes' traces, for the pages and proofs.
 fn check_contents(
     contents: HistoryFileContents,
@@ -359,13 +355,8 @@ fn check_contents(
     extent: ReportSections,
 ) -> (Report, History, Option<NodeTraces>) {
     match contents {
-        HistoryFileContents::Transactions(file, source) => {
-            let is_short = file.len() <= RECOUNTED_TRANSACTIONS_MAX;
-            let (result, outline) = check_transaction_file(*file, check_args, level);
-            // The outline has no values, without which the damage cannot be counted.
-            let whole =
-                (result.verdict == Verdict::Invalid && is_short).then(|| source.read_again());
-            let history = whole.flatten().unwrap_or(outline);
+        HistoryFileContents::Transactions(file) => {
+            let (result, history) = check_transaction_file(*file, check_args, level);
             let check = || (result, Cow::Borrowed(&history));
             (
                 Report::from_chosen_history(&history, extent, (check_args, level, true), check),

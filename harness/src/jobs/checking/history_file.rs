@@ -277,7 +277,7 @@ pub(crate) fn detected_format_note(format: HistoryFormat) -> String {
 pub(crate) enum HistoryFileContents {
     /// A file of transactions only. It is checked as it is, which avoids converting it to a
     /// [`History`].
-    Transactions(Box<TransactionFile>, Box<TransactionSource>),
+    Transactions(Box<TransactionFile>),
     /// A parsed history. If the file can be read in several ways, this holds one history for each.
     History(Box<HistoryInterpretations>),
 }
@@ -289,7 +289,7 @@ impl HistoryFileContents {
     /// Returns true if the input is so large that even an easy check may take a while.
     pub(crate) fn may_be_slow_to_check(&self) -> bool {
         let n_operations = match self {
-            HistoryFileContents::Transactions(file, _) => file.len(),
+            HistoryFileContents::Transactions(file) => file.len(),
             HistoryFileContents::History(history) => history.main.history.operations.len(),
         };
         n_operations > SMALL_HISTORY_OPERATIONS
@@ -312,25 +312,10 @@ pub(crate) fn read_history_or_transactions(
                 .filter(can_check_directly)
     {
         print_import_notes(file.format, &file.notes);
-        return Ok(HistoryFileContents::Transactions(
-            Box::new(file),
-            Box::new(TransactionSource(source)),
-        ));
+        return Ok(HistoryFileContents::Transactions(Box::new(file)));
     }
     let source = source.rewind().map_err(|error| read_error(path, &error))?;
     Ok(HistoryFileContents::History(Box::new(parse_history_interpretations(source, path, args)?)))
-}
-
-/// The input from which a [`TransactionFile`] was read.
-pub(crate) struct TransactionSource(RewindableReader);
-
-impl TransactionSource {
-    /// Reads the whole history, with the values that the [`TransactionFile`] left out.
-    pub(crate) fn read_again(self) -> Option<History> {
-        let chunking = ChunkOptions::with_threads(thread_count());
-        let options = ReadOptions { chunking, ..ReadOptions::default() };
-        Some(formats::read(self.0.rewind().ok()?, &options).ok()?.history)
-    }
 }
 
 fn read_error(path: &Path, error: &io::Error) -> anyhow::Error {
