@@ -208,6 +208,7 @@ pub(in crate::cli) fn run_replay(args: &ReplayArgs) -> Result<u8> {
     let level = args.level.or(before.and_then(|rate| rate.level));
     let level = level.unwrap_or_else(|| {
         let has_episodes = !args.has_new_faults()
+            && original.may_have_episodes
             && levels::episode_plan(&original.plan, &input, &args.history).is_some();
         if has_episodes { ReplayLevel::Events } else { ReplayLevel::Recorded }
     });

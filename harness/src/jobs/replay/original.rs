@@ -42,6 +42,8 @@ pub(crate) struct RunToReplay {
     pub(crate) omissions: ReplayOmissions,
     /// Whether Squall has run this plan before, rather than made it from a history and options.
     pub(crate) is_original: bool,
+    /// False if the history has been read already, and has no episodes to replay.
+    pub(crate) may_have_episodes: bool,
     /// The program that the original run tested.
     original_program: Option<TestedProgram>,
     /// The rolling upgrade of the original run.
@@ -63,6 +65,7 @@ impl RunToReplay {
             plan,
             omissions,
             is_original: true,
+            may_have_episodes: true,
             original_program,
             upgrade: upgrade.clone(),
             cluster_file: None,
@@ -105,6 +108,7 @@ impl RunToReplay {
         let is_original = reconstructed.is_original;
         Ok(RunToReplay {
             is_original,
+            may_have_episodes: reconstructed.plan.with_recorded_episodes(&history).is_some(),
             upgrade,
             ..new(reconstructed.plan, reconstructed.omissions, program)
         })
