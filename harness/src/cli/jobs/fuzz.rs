@@ -94,8 +94,8 @@ pub(in crate::cli) struct FuzzArgs {
     #[command(flatten)]
     live: LiveJobArgs,
 
-    /// Directory that keeps, across campaigns, the plans that found a failure or increased
-    /// coverage. Squall reruns the plans in it and adds new ones
+    /// Directory that keeps, across campaigns, the plans that found a failure. Squall reruns the
+    /// plans in it and adds new ones
     #[arg(long, value_name = "DIR")]
     corpus: Option<PathBuf>,
 

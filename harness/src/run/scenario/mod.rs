@@ -63,7 +63,7 @@ struct StepReport {
 }
 
 #[derive(Clone)]
-struct PassStart {
+struct StateBeforePass {
     names: BTreeMap<String, Vec<String>>,
     has_workload: bool,
     /// The lines before this one are not repeated, and their faults stay.
@@ -85,7 +85,7 @@ struct ScenarioRun<'a> {
     faults: Vec<ActiveStepFault>,
     has_workload: bool,
     /// What each pass of `repeat` starts from, once the first has begun.
-    before_pass: Option<PassStart>,
+    before_pass: Option<StateBeforePass>,
     /// The step that is being taken.
     report: StepReport,
 }
@@ -207,7 +207,7 @@ impl ScenarioRun<'_> {
     async fn begin_pass(&mut self) -> StepResult {
         let Some(start) = self.before_pass.clone() else {
             let (names, line) = (self.names.clone(), self.report.record.line);
-            self.before_pass = Some(PassStart { names, has_workload: self.has_workload, line });
+            self.before_pass = Some(StateBeforePass { names, has_workload: self.has_workload, line });
             return Ok(());
         };
         self.heal_faults(|fault| fault.line > start.line).await?;

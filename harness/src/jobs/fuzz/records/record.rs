@@ -30,7 +30,7 @@ pub(crate) enum RunPurpose {
     /// A run of a deliberately broken configuration, to confirm that the campaign can detect
     /// violations.
     Canary,
-    /// A replay of a plan that failed or reached new coverage in an earlier campaign.
+    /// A replay of a plan that failed in an earlier campaign.
     Corpus,
     /// A rerun of a simulated failure on real processes.
     FromSimulator,
