@@ -134,7 +134,7 @@ fn report_disagreement(
     let other = format!("{} returned it", phrases.describe_read(having.index));
     let mut violation = lost_add_violation(object, (&lacking, "which is a final read"), &add, 0);
     if is_marked {
-        violation.notes.push(format!("the element is not lost: {other}"));
+        violation.notes.push(format!("the final reads disagree: {other}"));
         return Ok(Some(InvariantViolation { summary: "did not converge", ..violation }));
     }
     let (lacking, element) = (phrases.describe_read(lacking.index), display_value(&add.argument()));

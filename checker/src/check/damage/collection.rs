@@ -17,6 +17,8 @@ struct Element<'o, 'a> {
     added_ns: i64,
     may_be_removed: bool,
     last_seen: Option<&'o ObjectAccess<'a>>,
+    /// Whether different nodes returned it.
+    has_several_readers: bool,
     /// A final read that returned it.
     final_read: Option<&'o ObjectAccess<'a>>,
     /// The number of the last full read that was compared with it and returned it.
@@ -44,6 +46,7 @@ impl<'a> Damage<'a> {
                 added_ns: i64::MAX,
                 may_be_removed: false,
                 last_seen,
+                has_several_readers: false,
                 final_read,
                 read: usize::MAX,
                 add,
@@ -76,7 +79,12 @@ impl<'a> Damage<'a> {
                     None => unwritten = unwritten.or(Some(element)),
                 }
             }
-            found.iter().for_each(|id| elements[*id].last_seen = Some(read));
+            for id in &found {
+                let element = &mut elements[*id];
+                let previous = element.last_seen.replace(read);
+                element.has_several_readers |=
+                    previous.is_some_and(|it| it.operation.node != read.operation.node);
+            }
             if let Some(element) = unwritten {
                 self.add_unwritten((position, object), read, element.clone());
             }
@@ -96,7 +104,7 @@ impl<'a> Damage<'a> {
         let final_ns = state.reads.iter().map(|it| it.start_ns).min().unwrap_or(i64::MIN);
         let mut first_lost = None;
         adds.retain(|&(add, value, id)| {
-            let Element { last_seen: seen, final_read, .. } = elements[id];
+            let Element { last_seen: seen, final_read, has_several_readers, .. } = elements[id];
             let is_lacking = add.end_ns < final_ns && final_read.is_none();
             let is_lost = is_lacking && state.proves_loss(add, seen, add.end_ns < newest_ns);
             self.n_lacking += u64::from(is_lacking);
@@ -105,7 +113,9 @@ impl<'a> Damage<'a> {
             let next = full_reads.get(full_reads.partition_point(|it| it.start_ns <= since_ns));
             match next.copied().or_else(|| state.best_read(add).filter(|_| is_lost)) {
                 Some(read) if is_lacking => {
-                    self.add_vanished(object, (add, seen), read, is_lost);
+                    let miss = self.add_vanished(object, (add, seen), read, is_lost);
+                    miss.has_spread = has_several_readers
+                        || seen.is_some_and(|it| it.operation.node != add.operation.node);
                 }
                 _ => self.survivors.extend(final_read.map(|_| add.operation)),
             }

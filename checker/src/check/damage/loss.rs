@@ -8,7 +8,7 @@ use super::{MissOutcome, MissedWrite};
 use crate::history::History;
 use crate::history::final_reads::{FinalReadBasis, FinalReads, Replica};
 use crate::history::mark::RunPhase;
-use crate::history::operation::SmallNameId;
+use crate::history::operation::{OpFunction, Outcome, SmallNameId};
 use crate::history::sessions::Sessions;
 use crate::history::timeline::Timeline;
 use crate::invariants::is_invariant;
@@ -58,6 +58,35 @@ fn drop_reads_before_last_restart(history: &History, reads: &mut Vec<&ObjectAcce
             !is_restarted || read.operation.returned_ns > applied_ns
         });
     }
+}
+
+/// For each node whose last reads were all refused, when the first of those returned.
+pub(super) type NodeWithdrawals = FxHashMap<SmallNameId, u64>;
+
+pub(super) fn find_withdrawals(history: &History) -> NodeWithdrawals {
+    let mut withdrawals = NodeWithdrawals::default();
+    for read in history.operations.iter().filter(|it| it.f == OpFunction::Read) {
+        let Some(node) = read.node else { continue };
+        if read.outcome == Outcome::Ok {
+            withdrawals.remove(&node);
+        } else if read.outcome == Outcome::Fail {
+            withdrawals.entry(node).or_insert(read.returned_ns);
+        }
+    }
+    withdrawals
+}
+
+/// Removes the final reads of nodes that have stopped serving since, if any read follows that. A
+/// replaced primary may answer for a while, and then discard its data.
+fn drop_reads_of_withdrawn_nodes(
+    withdrawals: &NodeWithdrawals,
+    reads: &mut Vec<&ObjectAccess<'_>>,
+) {
+    let Some(last_ns) = reads.iter().map(|it| it.operation.invoked_ns).max() else { return };
+    reads.retain(|read| {
+        let withdrawn_ns = read.operation.node.and_then(|node| withdrawals.get(&node));
+        withdrawn_ns.is_none_or(|ns| *ns >= last_ns)
+    });
 }
 
 /// What the final reads of one object can prove.
@@ -117,6 +146,7 @@ impl<'o, 'a> FinalState<'o, 'a> {
             last.extend(earlier);
         }
         drop_reads_before_last_restart(history, &mut last);
+        drop_reads_of_withdrawn_nodes(&objects.withdrawals, &mut last);
         let is_asserted = match basis {
             FinalReadBasis::Marks => true,
             FinalReadBasis::Phase => is_relied_on || !history.is_recorded_by_squall(),

@@ -68,6 +68,8 @@ pub struct MissedWrite<'a> {
     /// Whether a later write had replaced it before `read`. From then on, no
     /// read could show whether the store still had it.
     pub is_overwritten: bool,
+    /// Whether any node but the one that acknowledged it has shown it.
+    pub has_spread: bool,
 }
 
 impl<'a> MissedWrite<'a> {
@@ -77,7 +79,14 @@ impl<'a> MissedWrite<'a> {
         outcome: MissOutcome,
     ) -> MissedWrite<'a> {
         let (write, read) = (write.operation, read.operation);
-        MissedWrite { write, intact_ns: write.invoked_ns, read, outcome, is_overwritten: false }
+        MissedWrite {
+            write,
+            intact_ns: write.invoked_ns,
+            read,
+            outcome,
+            is_overwritten: false,
+            has_spread: false,
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::cell::OnceCell;
 
 use rustc_hash::FxHashMap;
 
+use super::loss::{NodeWithdrawals, find_withdrawals};
 use super::register::ValueWrites;
 use crate::check::mixed::WorkloadScope;
 use crate::history::History;
@@ -92,6 +93,7 @@ pub(super) struct DataObjects<'a> {
     pub(super) reads_come_last: bool,
     /// Whether sets are checked as `durable`, which takes the last read of each session.
     pub(super) compares_sessions: bool,
+    pub(super) withdrawals: NodeWithdrawals,
     /// The history's tables, with the keys and values inside transactions.
     keys: Cow<'a, NameTable>,
     values: Cow<'a, ValueTable>,
@@ -112,6 +114,7 @@ impl<'a> DataObjects<'a> {
             history,
             all: Vec::new(),
             has_others: false,
+            withdrawals: find_withdrawals(history),
             keys: Cow::Borrowed(&history.keys),
             values: Cow::Borrowed(&history.values),
             positions: FxHashMap::default(),

@@ -27,6 +27,8 @@ pub(super) struct ValueWrites {
     writes: Vec<(u32, i64)>,
     /// The range of each value in `writes`, and the position of the last read that returned it.
     by_value: ValueMap<(Range<u32>, Option<u32>)>,
+    /// The values that were written once, and read at another node.
+    spread: FxHashSet<ValueId>,
 }
 
 impl ValueWrites {
@@ -44,6 +46,7 @@ impl ValueWrites {
             }
             by_value.insert(same[0].0, (from..writes.len() as u32, None));
         }
+        let mut spread = FxHashSet::default();
         for (at, read) in (0..).zip(accesses) {
             let Some((range, last)) = read.saw().and_then(|it| by_value.get_mut(&it)) else {
                 continue;
@@ -55,9 +58,12 @@ impl ValueWrites {
                 && !read.precedes(&accesses[*write as usize])
             {
                 *settled_ns = read.end_ns.min(*settled_ns);
+                if read.operation.node != accesses[*write as usize].operation.node {
+                    spread.extend(read.saw());
+                }
             }
         }
-        ValueWrites { writes, by_value }
+        ValueWrites { writes, by_value, spread }
     }
 }
 
@@ -148,6 +154,8 @@ impl<'a> Damage<'a> {
                     let miss = self.add_vanished(register, (write, seen), read, is_lost);
                     // The reads in between returned a newer value, perhaps of a write without an outcome.
                     miss.is_overwritten = first_misser > Some(next);
+                    miss.has_spread =
+                        register.writes.get().is_some_and(|it| it.spread.contains(&value));
                 }
                 (None, None) => {}
             }

@@ -42,8 +42,8 @@ async function unpack() {
   ops.longest = 10 * 10 ** (latency.reduce((a, b) => (a > b ? a : b), 0) / 32);
   ops.row = { // how far down in each lane, as a part of its height
     throughput: new Float32Array(n),
-    // From 10 s to 0.1 ms. An operation of unknown outcome has no latency, and lies outside the lane.
-    latency: part((i) => (191.5 - latency[i]) / 160).map((row, i) => (ops.outcome[i] > 1 ? -1 : row)),
+    latency: part((i) => (191.5 - latency[i]) / 160) // from 10 s to 0.1 ms
+      .map((row, i) => (ops.outcome[i] > 1 ? -1 : row)), // an unknown outcome has none
     availability: part((i) => (byClient[next[ops.client[i]]++] + 0.5) / axis.n_nodes),
     clients: part((i) => (ops.client[i] + 0.5) / axis.clients.length),
   };

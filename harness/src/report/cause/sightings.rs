@@ -10,15 +10,29 @@ use squall_checker::history::register_effect::{RegisterEffect, attempted_value};
 
 use super::fault::RunFaults;
 
-/// Returns the `vanished` writes, with a later `intact_ns` for those that were overwritten. Such a
-/// write shares the fate of a neighbour from which no fault separates it, or else is intact for as
-/// long as both neighbours are.
-pub(super) fn date_overwritten_writes<'a>(
+/// Returns the `vanished` writes, each with the time until which the store as a whole had it.
+pub(super) fn date_vanished_writes<'a>(
+    history: &History,
     faults: &RunFaults<'_>,
     vanished: &[MissedWrite<'a>],
 ) -> Vec<MissedWrite<'a>> {
-    let visible = Vec::from_iter(vanished.iter().filter(|it| !it.is_overwritten));
     let mut dated = vanished.to_vec();
+    // A deposed leader may go on showing the writes that only it has.
+    for miss in dated.iter_mut().filter(|it| !it.has_spread) {
+        let writer = history.node(miss.write);
+        if let Some(deposed_ns) = writer.and_then(|it| faults.deposed_since_ns(it, miss.intact_ns))
+        {
+            miss.intact_ns = deposed_ns.max(miss.write.invoked_ns);
+        }
+    }
+    date_overwritten_writes(faults, &mut dated);
+    dated
+}
+
+/// An overwritten write shares the fate of a neighbour from which no fault separates it, or else is
+/// intact for as long as both neighbours are.
+fn date_overwritten_writes(faults: &RunFaults<'_>, dated: &mut [MissedWrite<'_>]) {
+    let visible = Vec::from_iter(dated.iter().filter(|it| !it.is_overwritten).copied());
     for miss in dated.iter_mut().filter(|it| it.is_overwritten) {
         let sent_ns = miss.write.invoked_ns;
         let n_earlier = visible.partition_point(|it| it.write.invoked_ns < sent_ns);
@@ -34,7 +48,6 @@ pub(super) fn date_overwritten_writes<'a>(
             miss.intact_ns = miss.intact_ns.max(shared_ns);
         }
     }
-    dated
 }
 
 /// Returns, for each node, the last invocation by which it showed the one of `misses` that was seen

@@ -1,6 +1,8 @@
 //! Divides the lost writes and the stale reads of a history into windows of time that each have one
 //! cause.
 
+mod misfits;
+
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +13,7 @@ use squall_checker::history::operation::Operation;
 
 use super::fault::{FaultAttribution, RunFaults, ViolationSite, start_ns};
 use super::returned_ns;
-use super::sightings::{date_overwritten_writes, last_sightings_ns};
+use super::sightings::{date_vanished_writes, last_sightings_ns};
 use crate::support::console::formatting::plural;
 
 /// The least time without a vanished write, or without a wrong result, that can end a window.
@@ -152,7 +154,7 @@ impl<'a> WindowFinder<'a> {
         let mut latest: BTreeMap<Option<&str>, (u64, Option<usize>)> = BTreeMap::new();
         let mut vanished = Cow::Borrowed(&self.missed.vanished[..]);
         if self.faults.are_recorded {
-            vanished = date_overwritten_writes(self.faults, &vanished).into();
+            vanished = date_vanished_writes(self.history, self.faults, &vanished).into();
         }
         for miss in vanished.iter().filter(|it| it.outcome == MissOutcome::Lost || !is_always_stale)
         {
@@ -231,16 +233,22 @@ impl<'a> WindowFinder<'a> {
         // A deposed leader may go on acknowledging writes, and a follower may forward them.
         let deposed = (0..n_before).rfind(|at| is_own(at) || Some(&*takeovers[*at].to) == node);
         let deposed = deposed.filter(|at| {
+            let since_ns = takeovers[*at].time_ns;
+            // A node that forwards writes would have some that survived, as the others do.
+            let has_diverged = !miss.has_spread && has_survivor(None, since_ns, written_ns);
             is_own(at)
                 && (previous == Some(*at)
+                    || has_diverged
                     || self.faults.claims_to_lead(&takeovers[*at].from, miss.write.invoked_ns))
-                && !has_survivor(node, takeovers[*at].time_ns, written_ns)
+                && !has_survivor(node, since_ns, written_ns)
         });
         let next = (n_before..takeovers.len()).find(|at| is_own(at) || !takeovers[*at].is_of_group);
         deposed.into_iter().chain(next).find(|at| {
             let Some(fault) = self.faults.deposer(&takeovers[*at]) else { return false };
             let is_of_successor = self.history.node(miss.read) == Some(&takeovers[*at].to);
-            !self.faults.was_survived(fault, miss.intact_ns, returned_ns(miss.read))
+            let is_stranded = deposed == Some(*at) && !miss.has_spread;
+            (is_stranded
+                || !self.faults.was_survived(fault, miss.intact_ns, returned_ns(miss.read)))
                 && !has_survivor(node.filter(|_| is_own(at)), written_ns, start_ns(fault).0)
                 && (is_of_successor
                     || self.observed_ns(miss).is_none_or(|ns| ns >= start_ns(fault).0))
@@ -372,76 +380,6 @@ impl<'a> WindowFinder<'a> {
         };
         let n_faults = |read: &Operation| self.faults.begun_by(returned_ns(read)).count();
         n_faults(previous.read) == n_faults(first.read) && series.iter().all(is_as_before)
-    }
-
-    /// Builds the windows of the vanished writes `misses`. Those that reads still found long after
-    /// the `cause` have another.
-    fn split_off_survivors(
-        &self,
-        misses: &[MissedWrite<'_>],
-        (cause, found_ns): (FaultAttribution, u64),
-    ) -> Vec<DamageWindow> {
-        let (survivors, victims): (Vec<_>, Vec<_>) =
-            misses.iter().partition(|it| self.faults.has_survived_cause(it, &cause));
-        if survivors.is_empty() || victims.is_empty() {
-            return self.split_at_power_failures(misses, (cause, found_ns));
-        }
-        let mut windows = self.split_at_power_failures(&victims, (cause, found_ns));
-        let site = self.loss_site(&survivors);
-        let later_cause = self.faults.attribute(std::slice::from_ref(&site));
-        windows.extend(self.split_off_survivors(&survivors, (later_cause, site.found_ns)));
-        windows
-    }
-
-    /// Builds the windows of the vanished writes `misses`. A power failure destroys only unsynced
-    /// data, so it is not the `cause` for writes that nobody saw after an earlier one.
-    fn split_at_power_failures(
-        &self,
-        misses: &[MissedWrite<'_>],
-        (cause, found_ns): (FaultAttribution, u64),
-    ) -> Vec<DamageWindow> {
-        let Some(previous_ns) = self.faults.previous_power_failure_ns(&cause) else {
-            return self.split_before_cause(misses, (cause, found_ns), true);
-        };
-        let last_seen_ns = |it: &MissedWrite<'_>| it.intact_ns.max(returned_ns(it.write));
-        let (early, late): (Vec<_>, Vec<_>) =
-            misses.iter().partition(|it| last_seen_ns(it) <= previous_ns);
-        let mut windows = self.split_before_cause(&late, (cause, found_ns), true);
-        if !early.is_empty() {
-            let mut site = self.loss_site(&early);
-            let found_ns = site.found_ns;
-            // Only the faults up to the earlier power failure are suspects.
-            site.found_ns = found_ns.min(previous_ns);
-            let cause = self.faults.attribute(&[site]);
-            windows.extend(self.split_at_power_failures(&early, (cause, found_ns)));
-        }
-        windows
-    }
-
-    /// Builds the window of `misses`. Losses that were observed before its `cause` began have
-    /// another, and get windows of their own.
-    fn split_before_cause(
-        &self,
-        misses: &[MissedWrite<'_>],
-        (cause, found_ns): (FaultAttribution, u64),
-        is_loss: bool,
-    ) -> Vec<DamageWindow> {
-        let is_early =
-            |it: &MissedWrite<'_>| self.observed_ns(it).is_some_and(|ns| !cause.began_by(ns));
-        if !misses.iter().any(is_early) {
-            return Vec::from_iter(self.build_window(misses, (cause, found_ns), is_loss));
-        }
-        let (early, late): (Vec<_>, Vec<_>) =
-            misses.iter().partition(|it| !cause.began_by(returned_ns(it.read)));
-        let has_late = !late.is_empty();
-        let parts = [early, late].into_iter().filter(|it| !it.is_empty()).flat_map(|part| {
-            let mut site = self.loss_site(&part);
-            let observed_ns = part.iter().filter_map(|it| self.observed_ns(it)).min();
-            site.found_ns = observed_ns.filter(|_| !has_late).unwrap_or(site.found_ns);
-            let cause = self.faults.attribute(std::slice::from_ref(&site));
-            self.split_at_power_failures(&part, (cause, site.found_ns))
-        });
-        parts.collect()
     }
 
     /// Returns the ways to read a series. Unless a read was only stale, the wrong results may stem from

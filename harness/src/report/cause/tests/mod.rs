@@ -25,7 +25,8 @@ fn history(workload: &str, rows: &str) -> History {
             let mut value = json!({
                 "id": faults.iter().rposition(|it| *it == kind),
                 "stage": if is_start { "applied" } else { "healed" },
-                "resolved": {"resolved": {"nodes": [words[1]]}}, "probe": {"ok": true},
+                "resolved": {"resolved": {"nodes": Vec::from_iter(words[1].split(','))}},
+                "probe": {"ok": true},
             });
             if words.get(2) == Some(&"down") {
                 value["resolved"]["resolved"]["state"] = json!({"down": [words[1]]});

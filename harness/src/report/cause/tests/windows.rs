@@ -446,3 +446,56 @@ fn writes_of_one_series_have_different_causes_if_reads_tell_them_apart() {
         json!(Vec::from_iter(windows.map(|it| [&it["count"], &it["likely_fault"]["kind"]])));
     assert_eq!(causes, json!([[4, "partition"], [1, "wipe"]]), "{text}");
 }
+
+#[test]
+fn a_final_read_keeps_no_write_once_its_node_has_stopped_serving() {
+    let lost = |between: &str| {
+        let rows = format!("n1 add 1; n1 add 2; final; n1 read [1,2]; {between}; n2 read [1]; end");
+        reports("set", &rows).2["lost_writes"]["count"].as_u64()
+    };
+    assert_eq!(lost("n1 read null fail"), Some(1));
+    assert_eq!(lost("n1 read null info"), None);
+    assert_eq!(lost("n3 read null fail"), None);
+    assert_eq!(lost("n1 read null fail; n1 read [1,2]"), None);
+}
+
+#[test]
+fn a_write_that_only_a_deposed_leader_went_on_showing_is_lost_to_that_failover() {
+    let cause = |reads: &str| {
+        let rows = format!(
+            "n1 leads true; n2 leads false; n3 leads false; n1 add 1; +partition n1; n1 add 2; \
+             n2 leads true; -partition n1; {} {reads}; +kill n2; n3 leads true; -kill n2; final; \
+             n3 read [1]; end",
+            idle(50)
+        );
+        suspects("set", &rows)
+    };
+    assert_eq!(cause("n1 read [1,2]"), (Some(0), vec![]));
+    let (likely, candidates) = cause("n2 read [1,2]; n1 read [1,2]");
+    assert_eq!(likely.or(candidates.first().copied()), Some(1), "{candidates:?}");
+}
+
+#[test]
+fn a_power_failure_of_all_nodes_is_not_blamed_for_what_one_of_the_writer_destroyed() {
+    let rows = format!(
+        "n1 add 1; n1 add 2; n1 add 3; +torn n1; -torn n1; {} n1 add 4; n1 add 5; +power n1,n2; \
+         -power n1,n2; final; n1 read []; end",
+        idle(20)
+    );
+    let (text, _, damage) = reports("set", &rows);
+    let windows = damage["lost_writes"]["windows"].as_array().unwrap().iter();
+    let causes =
+        json!(Vec::from_iter(windows.map(|it| [&it["count"], &it["likely_fault"]["kind"]])));
+    assert_eq!(causes, json!([[3, "torn"], [2, "power"]]), "{text}");
+}
+
+#[test]
+fn a_deposed_leader_that_goes_on_alone_loses_its_writes_to_its_own_failover() {
+    let rows = format!(
+        "n1 leads true; n2 leads false; n3 leads false; n1 add 1; +partition n1; n2 leads true; \
+         -partition n1; n1 leads false; n2 add 2; {} n1 add 3; +kill n2; n3 leads true; -kill n2; \
+         final; n3 read [1,2]; end",
+        idle(50)
+    );
+    assert_eq!(suspects("set", &rows), (Some(0), vec![]));
+}
