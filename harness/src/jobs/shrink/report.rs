@@ -127,7 +127,8 @@ fn scenario_lines(outcome: &ShrinkResult, scenario: &FoundScenario) -> Vec<Strin
     let file = outcome.scenario_file.display();
     let mut lines = vec![format!("the scenario {file} reproduced it in {}:", rate.describe())];
     lines.extend(steps.iter().map(|step| format!("    {step}")));
-    let name = outcome.state.target().key.to_string();
+    // The checks of a gate need different names, and several bugs can break one rule.
+    let name = format!("{}, as in {}", outcome.state.target().key, outcome.state.run);
     let mut check = Map::from_iter([("name".to_owned(), name.into())]);
     match run {
         Some(run) => check.insert("run".into(), run.as_str().into()),

@@ -113,6 +113,9 @@ impl<'a> StepParser<'a> {
             "wait" => self.wait(words)?,
             "heal" => self.heal(words)?,
             "start" | "stop" if words.skip("workload") => self.switch_workload(verb == "start")?,
+            "end" if words.skip("repeat") => {
+                return Err("`repeat` covers all steps after it; remove this line".into());
+            }
             "end" => Step::End,
             // A custom fault may have the name of one of the remaining verbs.
             _ if fault_info(verb).is_ok() => Step::Fault(self.fault(verb, words)?),

@@ -36,7 +36,7 @@ pub(super) const REQUEST_VERBS: [&str; 13] = [
 const READABLE: [&str; 5] = ["register", "rw-register", "list-append", "set", "counter"];
 
 /// The workloads' own keys all have a digit. Such a key of a scenario gets this prefix.
-const OWN_KEY_PREFIX: &str = "step";
+const OWN_KEY_PREFIX: &str = "step-";
 
 const KEY_BYTES_MAX: usize = 32;
 
@@ -142,8 +142,8 @@ impl KeyAccessStep {
     fn stored_key(&self) -> Arc<str> {
         let has_digit = self.key.contains(|it: char| it.is_ascii_digit());
         match self.pass {
-            Some(pass) => format!("{OWN_KEY_PREFIX}{pass}-{}", self.key).into(),
-            None if has_digit => format!("{OWN_KEY_PREFIX}-{}", self.key).into(),
+            Some(pass) => format!("pass{pass}-{}", self.key).into(),
+            None if has_digit => format!("{OWN_KEY_PREFIX}{}", self.key).into(),
             None => self.key.as_str().into(),
         }
     }
@@ -411,7 +411,12 @@ impl StepParser<'_> {
                 && !self.keys.unique_values.insert((access.key.clone(), value))
             {
                 let key = access.key;
-                return Err(format!("`{key}` gets the value {value} twice; use another value"));
+                let other = if self.keys.pass > 1 {
+                    "a key that no step before `repeat` has"
+                } else {
+                    "another value"
+                };
+                return Err(format!("`{key}` gets the value {value} twice; use {other}"));
             }
             self.keys.workloads.insert(access.key, workload);
         }

@@ -103,6 +103,7 @@ fn a_mistake_gets_its_line_and_a_suggestion() {
         ("raft", "repeat 2 times\nrepeat 2 times\nread x", "line 2: an earlier `repeat`"),
         ("raft", "read x\nrepeat 2 times\nappend x 1", "line 3: `x` gets the value 1 twice"),
         ("raft", &format!("repeat 1000\n{}", "heal\n".repeat(11)), "at most 10000 steps"),
+        ("raft", "repeat 2\nread x\nend repeat", "line 3: `repeat` covers all steps"),
         ("raft", "# nothing", "there is no step"),
         ("raft --workload=register", "append x 1", "add `--workload list-append`"),
         ("quorum --workload=register", "delete x", "`--deletes 20`"),
@@ -126,7 +127,7 @@ fn each_pass_has_its_own_keys_except_those_from_before() {
     assert_eq!(
         Vec::from_iter(steps.into_iter().map(describe)).join("; "),
         "write x 1; repeat 2 times; start workload; read x; txn append y 1; end; \
-         repeat 2 times; start workload; read x; txn append step2-y 1; end"
+         repeat 2 times; start workload; read x; txn append pass2-y 1; end"
     );
 }
 

@@ -22,6 +22,8 @@ pub(in crate::report) fn describe_steps(history: &History) -> Vec<String> {
     for (_, step) in recorded_steps(history) {
         lines.entry(step.line).or_default().push(step);
     }
+    let repeat = lines.iter().find(|(_, records)| records[0].step.starts_with("repeat "));
+    let repeat_line = repeat.map(|(line, _)| *line);
     let n_omitted = lines.len().saturating_sub(STEPS_MAX);
     let shown = Vec::from_iter(lines.into_values().skip(n_omitted));
     let text = |records: &[&StepRecord]| printable(&records[0].step, STEP_CHARS_MAX);
@@ -31,7 +33,8 @@ pub(in crate::report) fn describe_steps(history: &History) -> Vec<String> {
         rows.push(format!("   … {}", plural(n_omitted as u64, "earlier step")));
     }
     for records in shown {
-        let (line, effects) = (records[0].line, describe_effects(&records));
+        let line = records[0].line;
+        let effects = describe_effects(&records, repeat_line.is_some_and(|it| it < line));
         let row = format!("{line:4}  {:width$}  {effects}", text(&records));
         rows.push(row.trim_end().to_owned());
     }
@@ -39,13 +42,13 @@ pub(in crate::report) fn describe_steps(history: &History) -> Vec<String> {
 }
 
 /// Describes what one line did. If it was repeated, each effect has its count.
-fn describe_effects(records: &[&StepRecord]) -> String {
+fn describe_effects(records: &[&StepRecord], is_repeated: bool) -> String {
     // Of the two records of an open request, one has its result.
     let has_response = records.iter().any(|it| it.response.is_some());
     let is_telling =
         |it: &&&StepRecord| !has_response || it.response.is_some() || it.error.is_some();
     let effects = Vec::from_iter(records.iter().filter(is_telling).map(|it| describe_effect(it)));
-    if let [only] = &effects[..] {
+    if let ([only], false) = (&effects[..], is_repeated) {
         return only.clone();
     }
     let mut counts: BTreeMap<&str, u32> = BTreeMap::new();

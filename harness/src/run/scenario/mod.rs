@@ -62,9 +62,13 @@ struct StepReport {
     ended_requests: Vec<StepRecord>,
 }
 
+/// The leader that a step chose last, by role and group.
+type LastLeaders = BTreeMap<(Option<String>, Option<String>), String>;
+
 #[derive(Clone)]
 struct StateBeforePass {
     names: BTreeMap<String, Vec<String>>,
+    last_leaders: LastLeaders,
     has_workload: bool,
     /// The lines before this one are not repeated, and their faults stay.
     line: u32,
@@ -76,8 +80,7 @@ struct ScenarioRun<'a> {
     load: &'a ActiveLoad<'a>,
     /// The nodes that each name stands for.
     names: BTreeMap<String, Vec<String>>,
-    /// The leader that a step chose last, by role and group.
-    last_leaders: BTreeMap<(Option<String>, Option<String>), String>,
+    last_leaders: LastLeaders,
     /// How many requests in a row each node has not served.
     n_failures: BTreeMap<String, u32>,
     clients: StepClients,
@@ -86,6 +89,8 @@ struct ScenarioRun<'a> {
     has_workload: bool,
     /// What each pass of `repeat` starts from, once the first has begun.
     before_pass: Option<StateBeforePass>,
+    /// The number of the current pass, or 0 before `repeat`.
+    pass: u32,
     /// The step that is being taken.
     report: StepReport,
 }
@@ -104,6 +109,7 @@ impl ClusterRun {
             faults: Vec::new(),
             has_workload: false,
             before_pass: None,
+            pass: 0,
             report: StepReport::default(),
         };
         if self.pool.plan.reads_steps_from_input() {
@@ -169,6 +175,9 @@ impl ScenarioRun<'_> {
         let mut report = std::mem::take(&mut self.report);
         match done {
             Ok(()) => {}
+            Err(StepFailure::NotDone(why)) if self.pass > 0 => {
+                report.record.error = Some(format!("{why} (in pass {})", self.pass));
+            }
             Err(StepFailure::NotDone(why)) => report.record.error = Some(why),
             Err(StepFailure::Harness(error)) => return Err(error.context(format!("line {line}"))),
         }
@@ -205,14 +214,20 @@ impl ScenarioRun<'_> {
 
     /// Undoes the faults, the names and the switch of the workload that the previous pass has left.
     async fn begin_pass(&mut self) -> StepResult {
+        self.pass += 1;
         let Some(start) = self.before_pass.clone() else {
-            let (names, line) = (self.names.clone(), self.report.record.line);
-            self.before_pass = Some(StateBeforePass { names, has_workload: self.has_workload, line });
+            self.before_pass = Some(StateBeforePass {
+                names: self.names.clone(),
+                last_leaders: self.last_leaders.clone(),
+                has_workload: self.has_workload,
+                line: self.report.record.line,
+            });
             return Ok(());
         };
         self.heal_faults(|fault| fault.line > start.line).await?;
         self.end_open_requests(None, self.patience()).await?;
         self.names = start.names;
+        self.last_leaders = start.last_leaders;
         match (self.has_workload, start.has_workload) {
             (true, false) => self.stop_workload().await,
             (false, true) => self.start_workload().await,

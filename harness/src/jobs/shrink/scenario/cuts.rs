@@ -17,10 +17,10 @@ pub(in crate::jobs::shrink) fn without_steps(
 }
 
 /// Returns the plan whose scenario lacks the step at `index`, if there is a correct one. A step that
-/// states a result is never left out.
+/// states a result is never left out, and neither is `repeat`, without which a race is rarely lost.
 fn without_step(plan: &RunPlan, index: usize) -> Option<RunPlan> {
     let mut lines = plan.scenario.as_ref()?.lines.clone();
-    if lines.get(index)?.split(' ').any(|word| word == "expect") {
+    if lines.get(index)?.split(' ').any(|word| matches!(word, "expect" | "repeat")) {
         return None;
     }
     let removed = lines.remove(index);
