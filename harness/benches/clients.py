@@ -1,5 +1,5 @@
 """Measures the built-in clients beside the Python clients of the released templates, and beside
-pgbench and redis-benchmark. Run it as a user other than root; see docs/benchmarks.md.
+pgbench and redis-benchmark. Run it as a user other than root; see checker/docs/benchmarks.md.
 
     python3 harness/benches/clients.py target/release/squall
 """

@@ -3,7 +3,7 @@
     python3 harness/benches/sql.py target/release/squall results/latest/history.jsonl [PEER...]
 
 PEER is a command. It gets a file with one transaction on each line: its `group`, `outcome`,
-`begin`, `end` and `steps`. See docs/benchmarks.md.
+`begin`, `end` and `steps`. See checker/docs/benchmarks.md.
 """
 
 import json

@@ -1,6 +1,6 @@
 //! Benchmarks isolation checking on simulated histories: time, memory and the share of unknown
-//! results. `cargo bench -p squall-checker --bench transactions` prints the table of
-//! docs/benchmarks.md; a numeric argument caps the number of transactions.
+//! results. `cargo bench -p squall-checker --bench transactions` prints a table;
+//! a numeric argument caps the number of transactions.
 
 #![allow(clippy::print_stdout, reason = "a benchmark prints its table")]
 

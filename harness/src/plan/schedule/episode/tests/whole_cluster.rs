@@ -137,7 +137,7 @@ fn shapes_that_found_bugs_come_out_of_the_walk() {
         };
         let n_runs = PLANS.iter().map(reached).filter(has_shape).count();
         // A campaign of 100 runs must find a bug that needs this shape with 95 % confidence. A
-        // schedule with the shape shows its bug in one of three runs; see docs/benchmarks.md.
+        // schedule with the shape shows its bug in one of three runs.
         let miss_rate = 1.0 - n_runs as f64 / PLANS.len() as f64 / 3.0;
         assert!(miss_rate.powi(100) <= 0.05, "{name}: in {n_runs} of 50 runs");
     }
