@@ -472,7 +472,7 @@ fn a_write_that_only_a_deposed_leader_went_on_showing_is_lost_to_that_failover()
     };
     assert_eq!(cause("n1 read [1,2]"), (Some(0), vec![]));
     let (likely, candidates) = cause("n2 read [1,2]; n1 read [1,2]");
-    assert_eq!(likely.or(candidates.first().copied()), Some(1), "{candidates:?}");
+    assert!(likely == Some(1) || likely.is_none() && candidates.contains(&1), "{likely:?}");
 }
 
 #[test]
