@@ -139,7 +139,8 @@ def event(time_ns: int, kind: str, process: int, request: Request) -> tuple[int,
 
 def write_history(path: Path, model: str, n_operations: int, *, forgets: bool) -> None:
     store = Store(random.Random(1), n_operations)
-    events, unsynced = [], {}
+    events = []
+    unsynced: dict[Any, Any] = {}
     for index, interval in enumerate(draw_intervals(store.rng, n_operations)):
         position = index % OUTAGE_EVERY
         if forgets and position == FORGET_AT:
